@@ -8,20 +8,13 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeGuard
 
 from hacore.errors import InvalidInputError
 
 
 class SecretFileError(InvalidInputError):
     """A secret's file cannot be used; the message names it."""
-
-
-def is_secret_file(value: object) -> TypeGuard[Mapping[str, str]]:
-    """Whether a configured value is ``{"file": PATH}``."""
-    return isinstance(value, Mapping) and value.keys() == {"file"} and str(value["file"]).startswith("/")
 
 
 def read_secret(path: str) -> str:

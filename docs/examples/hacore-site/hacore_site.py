@@ -1,10 +1,18 @@
 """Services of type ``site``: a directory that is served over HTTP."""
 
 import sys
+from typing import Annotated
 
-from hacore.drivers.services import Config, Containment, ServiceDriver, ServiceError, Starters
+from msgspec import Meta
+
+from hacore.drivers.services import Config, Containment, ServiceDriver, Starters, TypeSettings
 from hacore.drivers.services.proc import ProcessDriver
 from hacore.evidence.observations import Observations
+
+
+class SiteSettings(TypeSettings, frozen=True):
+    root: str
+    port: Annotated[int, Meta(ge=0, le=65535, description="the number of a port")]
 
 
 class SiteDriver(ServiceDriver):
@@ -16,8 +24,7 @@ class SiteDriver(ServiceDriver):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        if not (isinstance(config.get("root"), str) and isinstance(config.get("port"), int)):
-            raise ServiceError(f"{sid}: it needs --set root=DIRECTORY --set port=NUMBER")
+        SiteSettings.parse(sid, config)
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -37,8 +44,8 @@ class SiteDriver(ServiceDriver):
         return ProcessDriver(self.home, self.node).observe(sid, {})
 
     def start(self, sid: str, config: Config) -> None:
-        self.validate(sid, config)
-        options = ["--bind", "127.0.0.1", "--directory", config["root"], str(config["port"])]
+        site = SiteSettings.parse(sid, config)
+        options = ["--bind", "127.0.0.1", "--directory", site.root, str(site.port)]
         ProcessDriver(self.home, self.node).start(sid, {"command": [sys.executable, "-Im", "http.server", *options]})
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:

@@ -15,6 +15,7 @@ from hacore.drivers.services.registry import (
     stop_timeout_s,
     validate,
 )
+from hacore.drivers.services.settings import TypeSettings
 from hacore.operations.driver import (
     Config,
     Containment,
@@ -41,6 +42,7 @@ __all__ = [
     "ServiceError",
     "StartRefusedError",
     "Starters",
+    "TypeSettings",
     "create_driver",
     "describe_service",
     "find_driver",

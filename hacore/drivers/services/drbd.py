@@ -17,7 +17,7 @@ from typing import TypeAlias
 from hacore.documents.node_reports import Link, ReplicaReport
 from hacore.drivers.services.execution import pause
 from hacore.drivers.services.execution.helper_process import run
-from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.settings import Seconds, TypeSettings
 from hacore.evidence.observations import Observations, PendingStart, Report
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import command_line, is_from_trusted_user, processes_newest_first
@@ -36,7 +36,7 @@ from hacore.operations.service import require_end
 from hacore.protocol.requests import Busy
 
 MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
-START_TIMEOUT_S, COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 60.0, 20.0, 0.5
+COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 20.0, 0.5
 HANDLER = " replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
 SAFE_NET_VALUES = {  # the first is DRBD's default
     "protocol": ("C",),
@@ -52,6 +52,12 @@ State: TypeAlias = defaultdict[str, list[str]]
 """The kernel's state of a resource by keys such as "device disk", with a value per volume."""
 
 
+class DrbdSettings(TypeSettings, frozen=True):
+    """The settings of a ``drbd`` service."""
+
+    start_timeout_s: Seconds = 60.0
+
+
 class DrbdDriver(Inspectable, Lockable, Replicated):
     """Promotes and demotes DRBD resources. A secondary stays up, and is no running service."""
 
@@ -62,8 +68,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` for a wrong setting; if this machine has the resource, also for an unsafe one."""
-        validate_keys(sid, config, "start_timeout_s", "stop_timeout_s")
-        validate_durations(sid, config, "start_timeout_s", "stop_timeout_s")
+        DrbdSettings.parse(sid, config)
         if re.fullmatch(r"all|(minor-)?\d+", _name(sid)):
             raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
         if files := _read_files(sid):
@@ -164,7 +169,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
                 raise ServiceError(f"{sid}: its disk on {self.node} is {min(disks)}; {advice}")
             _run(sid, "drbdadm", "primary", _name(sid))
 
-        _retry(promote, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S))
+        _retry(promote, DrbdSettings.get_timeout_s(config, "start_timeout_s"))
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Demote the resource, with retries, because udev opens the device for a moment after each writer."""

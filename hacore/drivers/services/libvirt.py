@@ -21,15 +21,17 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
+
+from msgspec import Meta
 
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import service_file
-from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.settings import Seconds, TypeSettings
 from hacore.drivers.services.starters import LIBVIRT_DIR, QEMU_PID_DIR
 from hacore.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
 from hacore.evidence.verdicts import judge
@@ -97,7 +99,7 @@ def _name_source(source: Element) -> Iterator[str]:
 
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
-CALL_TIMEOUT_S, START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 30.0, 120.0, 3600.0
+CALL_TIMEOUT_S = 30.0
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
 REPEAT_INTERVAL_S, POLL_INTERVAL_S = 2.0, 0.02
@@ -107,6 +109,29 @@ FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
 UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
 EMULATED_TPM, TPM_DIR = "devices/tpm/backend[@type='emulator']", "/var/lib/libvirt/swtpm"
 NVRAM_DIR = "/var/lib/libvirt/qemu/nvram"
+
+
+class LibvirtSettings(TypeSettings, frozen=True):
+    """The settings of a ``libvirt`` service."""
+
+    file: Annotated[str, Meta(pattern=r"\A/.", description="the absolute path of the guest's XML file, on every node")]
+    domain: Annotated[
+        str,
+        Meta(
+            pattern=r"\A(?!\d+\Z)\w[\w.+-]*\Z",  # virsh must not take it for a number or an option
+            description="the guest's name, which has letters, digits and _.+-, and is no number; the default is the "
+            "service's name",
+        ),
+    ] = ""
+    migrate_uri: Annotated[
+        str,
+        Meta(
+            pattern=r"\Aqemu\+\w+://[!-~]*\{node\}[!-~]*\Z",
+            description=f"a URI with {{node}} for the target's name, such as {MIGRATE_URI}",
+        ),
+    ] = MIGRATE_URI
+    start_timeout_s: Seconds = 120.0
+    migrate_timeout_s: Seconds = 3600.0
 
 
 class LibvirtDriver(Inspectable, Lockable, Migratable):
@@ -122,14 +147,8 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
-        validate_keys(sid, config, "file", "domain", "migrate_uri", *timeouts)
-        validate_durations(sid, config, *timeouts)
+        LibvirtSettings.parse(sid, config)
         _get_name(sid, config)
-        if not re.fullmatch(r"/[^\0]+", str(config.get("file"))):
-            raise ServiceError(f"{sid}: 'file' must be the absolute path of the guest's XML file, on every node")
-        if not re.fullmatch(r"qemu\+\w+://[!-~]*\{node\}[!-~]*", str(config.get("migrate_uri", MIGRATE_URI))):
-            raise ServiceError(f"{sid}: 'migrate_uri' must have {{node}} for the target's name, as in {MIGRATE_URI}")
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -244,7 +263,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
     def start(self, sid: str, config: Config) -> None:
         if not self._is_stopped(sid, config):
             return
-        name, timeout_s = _get_name(sid, config), get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
+        name, timeout_s = _get_name(sid, config), LibvirtSettings.get_timeout_s(config, "start_timeout_s")
         if risk := _explain_tpm_loss(sid, _read_file(sid, config)):
             raise ServiceError(risk)
         if _read_status(sid, config).state:  # libvirt has not yet noticed the end of the last run
@@ -296,8 +315,9 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest live, and resume it on ``target``. Raises :class:`MoveFailedError` if it stays here."""
         # A failure is always certain, because the target's QEMU stays paused unless this method returns True.
-        name, uri = _get_name(sid, config), str(config.get("migrate_uri", MIGRATE_URI)).replace("{node}", target)
+        name = _get_name(sid, config)
         try:
+            uri = LibvirtSettings.get(sid, config, "migrate_uri").replace("{node}", target)
             uuid = _virsh(sid, "domuuid", name)  # a daemon that hangs must not take the migration's whole timeout
             if name in _virsh(sid, "list", "--all", "--persistent", "--name", uri=uri).splitlines():
                 raise ServiceError(f"{sid}: libvirt on {target} could start it, too; {_advise_undefine(name)} there")
@@ -307,7 +327,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         try:
             if _is_migrating(sid, config):
                 raise ServiceError(f"{sid}: its migration was interrupted")
-            timeout_s = get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S)
+            timeout_s = LibvirtSettings.get_timeout_s(config, "migrate_timeout_s")
             _virsh(sid, "migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s)
         except ServiceError as problem:
             if self._abort_migration(sid, config):
@@ -359,10 +379,8 @@ def read_disks(sid: str, config: Config) -> dict[str, bool]:
 
 
 def _get_name(sid: str, config: Config) -> str:
-    """Return the guest's name, which virsh must not take for a number or an option."""
-    name = config.get("domain", sid.partition(":")[2])
-    if not isinstance(name, str) or not re.fullmatch(r"(?!\d+$)\w[\w.+-]*", name):
-        raise ServiceError(f"{sid}: a guest's name has letters, digits and _.+-, and is no number; set it as 'domain'")
+    """Return the guest's name. Raises :class:`ServiceError` if it is invalid."""
+    name: str = LibvirtSettings.get(sid, {"domain": sid.partition(":")[2], **config}, "domain")
     return name
 
 

@@ -1,11 +1,5 @@
 """Services of type ``ocf``: any resource agent of the Open Cluster Framework (Debian: resource-agents).
 
-    {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.7", "cidr_netmask": 24},
-     "start_timeout_s": 60, "stop_timeout_s": 60, "monitor_timeout_s": 20,
-     "check_level": 0, "require_link": "eth0", "validate": true}
-
-Everything but the agent is optional, unless the agent requires a parameter.
-
 An agent is a program that is called with an action and answers by its exit code; its settings are in the environment
 (github.com/ClusterLabs/OCF-spec). For ``monitor``, 0 and 8 (promoted), and the degraded variants of both, 190 and 191,
 mean that the service runs; 7 means that it does not. With 1 and 9 the service has failed: parts of it may run until it
@@ -31,19 +25,20 @@ from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from posixpath import normpath
-from typing import ClassVar
+from typing import Annotated, ClassVar, Literal, TypeAlias
 from xml.etree import ElementTree
+
+from msgspec import Meta, field
 
 from hacore.drivers.services import footprint, held_resources, starters
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses
-from hacore.drivers.services.settings import read_text, validate_durations, validate_keys
+from hacore.drivers.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Unknown
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
-from hacore.linux.file_access import is_secret_file
 from hacore.operations.driver import (
     Config,
     Containment,
@@ -150,7 +145,7 @@ def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
-MONITOR_TIMEOUT_S, START_TIMEOUT_S = 20.0, 60.0
+MONITOR_TIMEOUT_S = 20.0
 MIN_STOP_TIMEOUT_S = 20.0
 """The least time that an agent gets to stop a service: if it is killed meanwhile, it cannot stop the service by
 force."""
@@ -166,7 +161,6 @@ BROKEN_CODES = {1, 9}
 INVALID_CODES = {4, NOT_INSTALLED, 6}
 """The answers to ``validate-all`` that prevent a start. Agents without that action answer 1, 2 or 3, and nginx answers
 2 for valid configurations."""
-CHECK_LEVELS = (0, 10, 20)
 ERROR_MEANINGS = {
     2: "bad parameters",
     3: "not implemented",
@@ -188,8 +182,25 @@ ENGINE_AGENTS = {*DOCKER_AGENTS, "heartbeat:podman", "heartbeat:VirtualDomain"}
 PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
 """The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
 
-_AGENT = re.compile(r"(?:ocf:)?(\w[\w.-]*):(\w[\w.-]*)\Z")
-_PARAMETER = re.compile(r"\w[\w-]*\Z")
+_ParameterName: TypeAlias = Annotated[str, Meta(pattern=r"\A\w[\w-]*\Z", description="of letters, digits, _ and -")]
+_ParameterValue: TypeAlias = Annotated[str | bool | int | float | SecretFile, Meta(description="a string or a number")]
+_Parameters: TypeAlias = Annotated[dict[_ParameterName, _ParameterValue], Meta(description="a map of names to values")]
+
+
+class OcfSettings(TypeSettings, frozen=True):
+    """The settings of an ``ocf`` service."""
+
+    agent: Annotated[
+        str,
+        Meta(pattern=r"\A(ocf:)?\w[\w.-]*:\w[\w.-]*\Z", description="PROVIDER:AGENT, such as heartbeat:IPaddr2"),
+    ]
+    parameters: _Parameters = field(default_factory=dict)
+    start_timeout_s: Seconds = 60.0
+    monitor_timeout_s: Seconds = MONITOR_TIMEOUT_S
+    check_level: Annotated[Literal[0, 10, 20, "0", "10", "20"], Meta(description="0, 10 or 20")] = 0
+    """The agent gets it only if it is configured."""
+    require_link: Annotated[str, Meta(description="the name of a network interface, such as eth0")] = ""
+    validate: Flag = True
 
 
 class OcfDriver(Inspectable):
@@ -208,16 +219,7 @@ class OcfDriver(Inspectable):
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` for a malformed configuration; if the agent is installed, also for wrong
         parameters."""
-        timeouts = ("start_timeout_s", "stop_timeout_s", "monitor_timeout_s")
-        validate_keys(sid, config, "agent", "parameters", *timeouts, "check_level", "require_link", "validate")
-        validate_durations(sid, config, *timeouts)
-        if str(config.get("check_level", 0)) not in map(str, CHECK_LEVELS):
-            raise ServiceError(f"{sid}: 'check_level' must be one of {CHECK_LEVELS}")
-        if not isinstance(config.get("require_link", ""), str):
-            raise ServiceError(f"{sid}: 'require_link' must be the name of a network interface, such as eth0")
-        if not isinstance(config.get("validate", True), bool):
-            raise ServiceError(f"{sid}: 'validate' must be true or false")
-        parameters = _check_parameters(sid, config)
+        parameters = OcfSettings.parse(sid, config).parameters
         if _agent_path(sid, config).exists():
             _validate_with_meta_data(sid, config, parameters)
 
@@ -248,7 +250,7 @@ class OcfDriver(Inspectable):
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""
         plain = {
-            name: str(value) for name, value in _check_parameters(sid, config).items() if not is_secret_file(value)
+            name: str(value) for name, value in _check_parameters(sid, config).items() if not isinstance(value, dict)
         }
         with as_service_error(sid):
             named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
@@ -288,7 +290,7 @@ class OcfDriver(Inspectable):
         return [*super().list_probed_names(sid, config), *held]
 
     def _monitor(self, sid: str, config: Config) -> Report:
-        agent, timeout_s = _agent_name(config), get_duration_s(config, "monitor_timeout_s", MONITOR_TIMEOUT_S)
+        agent, timeout_s = _agent_name(config), OcfSettings.get_timeout_s(config, "monitor_timeout_s")
         try:
             result = self._run_agent(sid, config, "monitor", timeout_s)
         except HelperTimeoutError as problem:
@@ -310,8 +312,8 @@ class OcfDriver(Inspectable):
             return
         for report in _observe_link(sid, config):
             raise ServiceError(f"{sid}: {report.text}")
-        timeout_s = get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
-        if config.get("validate", True):
+        timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
+        if OcfSettings.get(sid, config, "validate"):
             result = self._run_agent(sid, config, "validate-all", timeout_s)
             if result.code in INVALID_CODES:
                 error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
@@ -477,30 +479,20 @@ def _failure_reason(result: ProcessResult) -> str:
 
 def _agent_path(sid: str, config: Config) -> Path:
     """Return the path of the agent's program, which may not exist."""
-    agent = config.get("agent")
-    match = _AGENT.match(agent) if isinstance(agent, str) else None
-    if not match:
-        raise ServiceError(f"{sid}: 'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2")
-    return Path(_root(), "resource.d", *match.groups())
+    *_, provider, name = OcfSettings.get(sid, config, "agent").split(":")
+    return Path(_root(), "resource.d", provider, name)
 
 
-def _check_parameters(sid: str, config: Config) -> Mapping[str, object]:
+def _check_parameters(sid: str, config: Config) -> _Parameters:
     """Return the parameters as they are configured. Raises :class:`ServiceError` if they are malformed."""
-    parameters = config.get("parameters", {})
-    if not isinstance(parameters, Mapping):
-        raise ServiceError(f"{sid}: 'parameters' must map names to values")
-    for name, value in parameters.items():
-        if not isinstance(name, str) or not _PARAMETER.match(name):
-            raise ServiceError(f"{sid}: 'parameters': bad name {name!r}")
-        if not (is_secret_file(value) or isinstance(value, (str, int, float))) or "\0" in str(value):
-            raise ServiceError(f"{sid}: 'parameters': {name} must be a string or a number")
+    parameters: _Parameters = OcfSettings.get(sid, config, "parameters")
     return parameters
 
 
 def _parameters(sid: str, config: Config) -> dict[str, str]:
     """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
     return {
-        name: read_text(sid, value) if is_secret_file(value) else _spell(value)
+        name: read_text(sid, value) if isinstance(value, dict) else _spell(value)
         for name, value in _check_parameters(sid, config).items()
     }
 

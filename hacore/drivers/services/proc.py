@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import select
 import signal
 import subprocess
@@ -29,14 +30,16 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
-from typing import ClassVar
+from typing import Annotated, ClassVar
+
+from msgspec import Meta, field
 
 from hacore.drivers.services import starters
 from hacore.drivers.services.execution import launch, raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
-from hacore.drivers.services.settings import ProcConfig, read_text
+from hacore.drivers.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
 from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
@@ -69,6 +72,30 @@ _FIRST_FD = 3
 _children: set[int] = set()
 
 
+class ProcSettings(TypeSettings, frozen=True):
+    """The settings of a ``proc`` service."""
+
+    command: Annotated[str | list[str], Meta(description="a shell command line or a list of strings")]
+    directory: AbsolutePath = "/"
+    environment: Environment = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        is_empty = not self.command.strip() if isinstance(self.command, str) else not any(self.command[:1])
+        if is_empty:
+            raise ValueError("'command' is empty")
+
+    @property
+    def words(self) -> list[str]:
+        """The program and its arguments."""
+        return ["/bin/sh", "-c", self.command] if isinstance(self.command, str) else self.command
+
+    @property
+    def shell_word(self) -> str:
+        """The first word of a shell command line, if it is a plain word."""
+        word = isinstance(self.command, str) and re.match(r"\s*([\w./][\w./+-]*)(?=\s|$)", self.command)
+        return word[1] if word else ""
+
+
 class ProcessDriver(Inspectable):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
@@ -87,7 +114,7 @@ class ProcessDriver(Inspectable):
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` if no service could be started from this configuration."""
-        ProcConfig.from_config(sid, config)
+        ProcSettings.parse(sid, config)
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -109,7 +136,7 @@ class ProcessDriver(Inspectable):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""
-        settings = ProcConfig.from_config(sid, config)
+        settings = ProcSettings.parse(sid, config)
         with as_service_error(sid):
             named = starters.check_commands(*_describe_start(settings))
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
@@ -141,7 +168,7 @@ class ProcessDriver(Inspectable):
 
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
-        settings, log = ProcConfig.from_config(sid, config), self._file(sid, ".log")
+        settings, log = ProcSettings.parse(sid, config), self._file(sid, ".log")
         log_start = log.stat().st_size if log.exists() else 0
         with as_service_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
             if self._has_processes(sid):
@@ -209,11 +236,11 @@ class ProcessDriver(Inspectable):
 
     # ------------------------------------------------------------------------------------------------- start
 
-    def _variables(self, sid: str, settings: ProcConfig) -> dict[str, str]:
+    def _variables(self, sid: str, settings: ProcSettings) -> dict[str, str]:
         own = {name: read_text(sid, value) for name, value in settings.environment.items()}
         return {**clean_environment(), **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
 
-    def _check_command(self, sid: str, settings: ProcConfig) -> None:
+    def _check_command(self, sid: str, settings: ProcSettings) -> None:
         """Check that the shell finds the command. Otherwise the shell itself would start, and the service would fail
         later."""
         if not settings.shell_word or not Path(settings.directory).is_dir():
@@ -234,7 +261,7 @@ class ProcessDriver(Inspectable):
         if result.returncode != 0:
             raise ServiceError(f"{sid}: cannot run {settings.shell_word!r}: command not found")
 
-    def _launch(self, sid: str, settings: ProcConfig, launch_fd: int) -> None:
+    def _launch(self, sid: str, settings: ProcSettings, launch_fd: int) -> None:
         log = self._file(sid, ".log")
         report_read, report_write = os.pipe2(os.O_CLOEXEC)
         try:
@@ -254,7 +281,7 @@ class ProcessDriver(Inspectable):
         ServiceProcesses(self.home, sid).forget()
         raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
 
-    def _spawn(self, sid: str, settings: ProcConfig, launch_fd: int, output: int, report: int) -> int:
+    def _spawn(self, sid: str, settings: ProcSettings, launch_fd: int, output: int, report: int) -> int:
         """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
         processes = ServiceProcesses(self.home, sid)
         environment = self._variables(sid, settings) | processes.create_mark()
@@ -264,7 +291,7 @@ class ProcessDriver(Inspectable):
         defaults = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
         return os.posix_spawn(
             sys.executable,
-            [*launcher, *settings.command],
+            [*launcher, *settings.words],
             environment,
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
@@ -284,10 +311,10 @@ def _kill(processes: ServiceProcesses) -> Processes:
     return survivors
 
 
-def _describe_start(settings: ProcConfig) -> tuple[str, str, dict[str, str]]:
+def _describe_start(settings: ProcSettings) -> tuple[str, str, dict[str, str]]:
     """Return the command, its directory, and its variables without those from secret files."""
     environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
-    return " ".join(settings.command), settings.directory, environment
+    return " ".join(settings.words), settings.directory, environment
 
 
 @contextmanager
@@ -329,11 +356,11 @@ def _read_report(sid: str, pipe: int) -> bytes:
     raise ServiceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
 
 
-def _failure_reason(settings: ProcConfig, report: bytes) -> str:
+def _failure_reason(settings: ProcSettings, report: bytes) -> str:
     step, _, number = report.lstrip(b".").decode().partition(" ")
     if not number:
         return "the launcher died"
-    actions = {"directory": f"enter {settings.directory}", "command": f"run {settings.command[0]!r}"}
+    actions = {"directory": f"enter {settings.directory}", "command": f"run {settings.words[0]!r}"}
     return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}"
 
 

@@ -39,7 +39,7 @@ from hacore.drivers.services.execution.helper_process import (
     ProcessResult,
     run,
 )
-from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.settings import Flag, Seconds, TypeSettings
 from hacore.evidence import verdicts
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.evidence.verdicts import YES, judge_end
@@ -118,7 +118,6 @@ PVE_ROOT = Path("/etc/pve")
 """The cluster file system. It is accessed only by helpers with a timeout, because it hangs when its daemon does."""
 CALL_TIMEOUT_S = 15.0
 """How long a query may take. Proxmox's tools wait up to 10 s for a lock."""
-START_TIMEOUT_S, MIGRATE_TIMEOUT_S = 120.0, 3600.0
 KILL_WAIT_S = 30.0
 """How long a forced stop may take."""
 ABORT_WAIT_S = 60.0
@@ -128,6 +127,14 @@ MIN_GUEST_ID = 100
 DISK_KEY = re.compile(r"rootfs|(mp|ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 REMOVE_LOCK_SCRIPT = r"""sed '/^\[/,$!{/^lock:/d}' "$0" > "$0.tmp.$$" && mv "$0.tmp.$$" "$0" """
 """``qm unlock`` works only on the node that has the file. The sections of snapshots are left as they are."""
+
+
+class ProxmoxSettings(TypeSettings, frozen=True):
+    """The settings of a virtual machine or a container."""
+
+    start_timeout_s: Seconds = 120.0
+    migrate_timeout_s: Seconds = 3600.0
+    recover_from_replica: Flag = False
 
 
 class _Guest(Inspectable, Lockable, Migratable, Registered):
@@ -152,11 +159,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` for an invalid guest id, an unknown key or an invalid value."""
-        timeouts = ("start_timeout_s", "stop_timeout_s", "migrate_timeout_s")
-        validate_keys(sid, config, *timeouts, "recover_from_replica")
-        validate_durations(sid, config, *timeouts)
-        if not isinstance(config.get("recover_from_replica", False), bool):
-            raise ServiceError(f"{sid}: 'recover_from_replica' must be true or false")
+        ProxmoxSettings.parse(sid, config)
         _guest_id(sid)
 
     @staticmethod
@@ -218,7 +221,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     def start(self, sid: str, config: Config) -> None:
         """Start the guest, whose configuration must be on this node."""
         if self._has_ended(sid, config):
-            self._run_tool(sid, get_duration_s(config, "start_timeout_s", START_TIMEOUT_S), "start")
+            self._run_tool(sid, ProxmoxSettings.get_timeout_s(config, "start_timeout_s"), "start")
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Shut the guest down, and power it off after the timeout, unless an operation has begun meanwhile."""
@@ -258,7 +261,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
-        timeout_s = get_duration_s(config, "migrate_timeout_s", MIGRATE_TIMEOUT_S)
+        timeout_s = ProxmoxSettings.get_timeout_s(config, "migrate_timeout_s")
         try:
             self._run_tool(sid, timeout_s, "migrate", target, *self.migrate_options)
         except ServiceError as problem:
@@ -344,7 +347,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         text = f"{sid} has local disks ({', '.join(disks)})"
         if not (all(disks.values()) and (targets := " or ".join(_list_replica_nodes(sid)))):
             return f"{text}, so it cannot be recovered while {owner} is down"
-        if config.get("recover_from_replica"):
+        if ProxmoxSettings.get(sid, config, "recover_from_replica"):
             return f"{text}, so a recovery on {targets} loses all changes since the last replication"
         return f"{text}, so it is recovered on {targets} only with recover_from_replica=true, which may lose data"
 
@@ -367,7 +370,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         text = f"{sid}: its disks are on {owner}"
         if _is_online(sid, owner):
             raise ServiceError(f"{text}; to move them, run `{self.tool} migrate {_guest_id(sid)} {self.node}` there")
-        if not config.get("recover_from_replica"):
+        if not ProxmoxSettings.get(sid, config, "recover_from_replica"):
             raise ServiceError(f"{text}, which is offline; start that node, or see `hacore doctor`")
         if not (all(disks.values()) and self.node in _list_replica_nodes(sid)):
             raise ServiceError(f"{text}, and are not all replicated to {self.node}")

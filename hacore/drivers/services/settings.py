@@ -1,102 +1,123 @@
-"""Validation of services' configurations, with one clear line about the first error.
+"""The settings of a type of service: a struct that declares them, and the kinds of values that types share.
 
-The configuration of a ``proc`` service:
+Each field has a type that msgspec can check. The ``description`` of that type completes the error "KEY must be ...".
+Errors never quote a value, because it may be a password.
 
-    {"command": "shell command line" or ["program", "argument", ...],
-     "stop_timeout_s": 10, "directory": "/", "environment": {"NAME": "value", "OTHER": {"file": "/path/of/its/value"}}}
-
-Everything but the command is optional.
+Some declarations crash the process with msgspec 0.22, so test each new one with repeated calls of ``validate``.
 """
 
 from __future__ import annotations
 
-import re
+import sys
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import TypeAlias
+from functools import cache
+from typing import Annotated, Any, Literal, Self, TypeAlias, get_args, get_origin
 
-from hacore.linux.file_access import SecretFileError, is_secret_file, read_secret
-from hacore.operations.driver import Config, ServiceError, is_duration
+import msgspec
+from msgspec import Meta
+from msgspec.structs import FieldInfo
 
-ConfiguredText: TypeAlias = str | Mapping[str, str]
-"""A text, or the file that contains it on each node."""
+from hacore.linux.file_access import SecretFileError, read_secret
+from hacore.operations.driver import Config, ServiceError, get_duration_s
+
+Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=sys.float_info.max, description="a number of seconds, 0 or more")]
+Flag: TypeAlias = Annotated[bool, Meta(description="true or false")]
+AbsolutePath: TypeAlias = Annotated[str, Meta(pattern=r"\A/", description="an absolute path")]
+SecretFile: TypeAlias = Annotated[dict[Literal["file"], AbsolutePath], Meta(min_length=1)]
+"""Names the file that contains a value on each node."""
+
+_VariableName: TypeAlias = Annotated[
+    str,
+    Meta(pattern=r"\A(?!HACORE_)[^=]+\Z", description="without '=', and not begin with the reserved HACORE_"),
+]
+_VariableValue: TypeAlias = Annotated[str | SecretFile, Meta(description="a string")]
+Environment: TypeAlias = Annotated[dict[_VariableName, _VariableValue], Meta(description="a map of names to strings")]
 
 
-@dataclass(frozen=True, slots=True)
-class ProcConfig:
-    """The validated configuration of a ``proc`` service."""
+class TypeSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """Base class of the settings of a type. ``__post_init__`` may raise ValueError with a further error."""
 
-    command: tuple[str, ...]
-    shell_word: str = ""
-    """The first word of a shell command line, if it is a plain word."""
-    directory: str = "/"
-    environment: Mapping[str, ConfiguredText] = field(default_factory=dict)
+    stop_timeout_s: Seconds | msgspec.UnsetType = msgspec.UNSET
+    """Its default is the attribute of the same name in the driver."""
 
     @classmethod
-    def from_config(cls, sid: str, config: Config) -> ProcConfig:
-        """Validate ``config``. Raises :class:`ServiceError` with the first error, in one line."""
-        validate_keys(sid, config, "command", "stop_timeout_s", "directory", "environment")
-        _require("command" in config, f"{sid}: 'command' is missing")
-        command, word = _parse_command(sid, config["command"])
-        validate_durations(sid, config, "stop_timeout_s")
-        directory = config.get("directory", "/")
-        _require(_is_text(directory) and directory.startswith("/"), f"{sid}: 'directory' must be an absolute path")
-        return cls(command, word, directory, parse_environment(sid, config.get("environment", {})))
+    def parse(cls, sid: str, config: Config) -> Self:
+        """Return all settings. Raises :class:`ServiceError` with the first mistake, in one line."""
+        fields = _list_fields(cls)
+        for key in config:
+            if key not in fields:
+                raise ServiceError(f"{sid}: unknown key {key!r} (known: {', '.join(fields)})")
+        values = {key: cls.get(sid, config, key) for key in fields}
+        try:
+            return cls(**values)
+        except ValueError as problem:
+            raise ServiceError(f"{sid}: {problem}") from None
+
+    @classmethod
+    def get(cls, sid: str, config: Config, key: str) -> Any:
+        """Return one setting, or its default. Raises :class:`ServiceError` only for a mistake in this setting.
+
+        Probes and stops use this, because they must work despite other mistakes, and without a configuration.
+        """
+        field = _list_fields(cls)[key]
+        if key in config:
+            if _has_zero_byte(config[key]):  # no argument, variable or path can contain one
+                raise ServiceError(f"{sid}: {key!r} contains a zero byte")
+            return _convert(f"{sid}: {key!r}", config[key], field.type)
+        if field.required:
+            description = _find_description(field.type)
+            advice = f"it must be {description}" if description else f"add --set {key}=VALUE"
+            raise ServiceError(f"{sid}: {key!r} is missing; {advice}")
+        return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+
+    @classmethod
+    def get_timeout_s(cls, config: Config, key: str) -> float:
+        """Return a timeout that has a default; the default also replaces an invalid value."""
+        return get_duration_s(config, key, _list_fields(cls)[key].default)
 
 
-def _require(condition: bool, message: str) -> None:
-    if not condition:
-        raise ServiceError(message)
+@cache
+def _list_fields(struct: type[TypeSettings]) -> dict[str, FieldInfo]:
+    return {field.name: field for field in msgspec.structs.fields(struct)}
 
 
-def _is_text(value: object) -> bool:
-    return isinstance(value, str) and "\0" not in value
+def _has_zero_byte(value: object) -> bool:
+    if isinstance(value, Mapping):
+        return _has_zero_byte([*value, *value.values()])
+    if isinstance(value, list | tuple):
+        return any(map(_has_zero_byte, value))
+    return isinstance(value, str) and "\0" in value
 
 
-def validate_keys(sid: str, config: Config, *known: str) -> None:
-    """Raise :class:`ServiceError` if the configuration has any key that is not in ``known``."""
-    for key in config:
-        _require(key in known, f"{sid}: unknown key {key!r} (known: {', '.join(known)})")
+def _convert(subject: str, value: object, kind: Any) -> Any:
+    """Return the value as ``kind``. Raises :class:`ServiceError` about the subject, or about its wrong entry."""
+    try:
+        return msgspec.convert(value, kind)
+    except (msgspec.ValidationError, UnicodeEncodeError) as problem:
+        description = _find_description(kind)
+        text = f"{subject} must be {description}" if description else f"{subject}: {problem}"
+    plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
+    if get_origin(plain) is dict and isinstance(value, Mapping):
+        name_kind, entry_kind = get_args(plain)
+        for name, entry in value.items():
+            _convert(f"{subject}: the name {name!r}", name, name_kind)
+            _convert(f"{subject}: {name}", entry, entry_kind)
+    raise ServiceError(text)
 
 
-def validate_durations(sid: str, config: Config, *keys: str) -> None:
-    """Raise :class:`ServiceError` if one of these keys is set to anything but a number of seconds."""
-    for key in keys:
-        _require(is_duration(config.get(key, 0)), f"{sid}: {key!r} must be a number of seconds, 0 or more")
+def _find_description(kind: Any) -> str:
+    """Return the description of a type, also of an optional one; "" if it has none."""
+    match get_args(kind):
+        case (_, *_, Meta(description=str(description))):
+            return description
+        case (given, msgspec.UnsetType):
+            return _find_description(given)
+    return ""
 
 
-def _parse_command(sid: str, value: object) -> tuple[tuple[str, ...], str]:
-    if isinstance(value, str):
-        _require(value.strip() != "", f"{sid}: 'command' is empty")
-        _require(_is_text(value), f"{sid}: 'command' contains a zero byte")
-        word = re.match(r"\s*([\w./][\w./+-]*)(?=\s|$)", value)
-        return ("/bin/sh", "-c", value), word[1] if word else ""
-    _require(isinstance(value, (list, tuple)), f"{sid}: 'command' must be a shell command line or a list of words")
-    assert isinstance(value, (list, tuple))
-    _require(all(_is_text(word) for word in value), f"{sid}: 'command' must be a list of strings without zero bytes")
-    _require(len(value) > 0 and value[0] != "", f"{sid}: 'command' is empty")
-    return tuple(value), ""
-
-
-def read_text(sid: str, value: ConfiguredText) -> str:
+def read_text(sid: str, value: str | SecretFile) -> str:
     """Return a configured text. Raises :class:`ServiceError` if it is in a file that cannot be read."""
     try:
         return value if isinstance(value, str) else read_secret(value["file"])
     except SecretFileError as problem:
         raise ServiceError(f"{sid}: cannot read the secret in {problem}") from None
-
-
-def parse_environment(sid: str, value: object) -> Mapping[str, ConfiguredText]:
-    """Return the setting ``environment``. Raises :class:`ServiceError` if it is invalid."""
-    _require(isinstance(value, Mapping), f"{sid}: 'environment' must map names to strings")
-    assert isinstance(value, Mapping)
-    for name, text in value.items():
-        _require(_is_text(name) and name != "" and "=" not in name, f"{sid}: 'environment': bad name {name!r}")
-        _require(
-            _is_text(text) or is_secret_file(text), f"{sid}: 'environment': {name} must be a string without zero bytes"
-        )
-        _require(
-            not name.startswith("HACORE_"),
-            f"{sid}: 'environment' may not set {name}: names that begin with HACORE_ are reserved",
-        )
-    return dict(value)

@@ -507,7 +507,7 @@ def test_guest_ids_are_numbers(sid: str) -> None:
 
 
 def test_unknown_settings_are_refused() -> None:
-    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout_s, stop_timeout_s, migrate"):
+    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout_s, migrate_timeout_s, rec"):
         validate("vm:100", {"memory": 1})
     with pytest.raises(ServiceError, match="'migrate_timeout_s' must be a number of seconds"):
         validate("vm:100", {"migrate_timeout_s": "long"})

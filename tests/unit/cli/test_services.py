@@ -70,9 +70,9 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
         (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
         (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, stop_timeout_s)"),
         (("unit:x", "--node", "node1", "--set", "unit=x.socket"), "'unit' must be the name of a systemd service"),
-        (("ocf:x", "--node", "node1"), "'agent' must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
+        (("ocf:x", "--node", "node1"), "'agent' is missing; it must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
         (("ocf:x", "--node", "node1", "--set", "agent=../x:y"), "'agent' must be PROVIDER:AGENT"),
-        (("ocf:x", "--node", "node1", "--set", "agent=a:b", "--set", "parameters=1"), "'parameters' must map names"),
+        (("ocf:x", "--node", "node1", "--set", "agent=a:b", "--set", "parameters=1"), "'parameters' must be a map"),
         *(
             ((sid, "--node", "node1", "--command", "x"), "bad service id")
             for sid in ("web", "proc:", ":web", "proc:a b", "proc:../x", "proc:" + "x" * 64, "", "proc:web\n", "\udcff")

@@ -8,7 +8,7 @@ from hacore.drivers.services import Config, ServiceError, list_exclusive_uses, v
 @pytest.mark.parametrize(
     ("config", "problem"),
     [
-        ({}, "'image' must be"),
+        ({}, "'image' is missing; it must be the name of an image, unless 'compose' is set"),
         ({"image": "--privileged"}, "'image' must be"),
         ({"compose": "compose.yaml"}, "absolute path"),
         ({"compose": "/compose.yaml", "image": "nginx"}, "unknown key 'image'"),

@@ -23,9 +23,10 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
+from msgspec import Meta, field
 
 from hacore.drivers.services import systemctl
 from hacore.drivers.services.container.container_engine import (
@@ -37,7 +38,7 @@ from hacore.drivers.services.container.container_engine import (
     require_mounts,
 )
 from hacore.drivers.services.execution import pause, wait_until
-from hacore.drivers.services.settings import parse_environment, read_text, validate_durations, validate_keys
+from hacore.drivers.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
@@ -61,13 +62,43 @@ from hacore.protocol.requests import JSON, Busy
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")
-START_TIMEOUT_S, MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 300.0, 0.3, 10.0, 0.005
+MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 0.3, 10.0, 0.005
 
 _SLICE_LOCK = threading.Lock()
 """Simultaneous starts write the file of the same parent slice."""
 _RESERVED_OPTION = re.compile(
     r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
 )
+
+
+_Words: TypeAlias = Annotated[str | list[str], Meta(description="a list of strings, or words")]
+
+
+class ContainerSettings(TypeSettings, frozen=True, kw_only=True):
+    """The settings that a single container and a Compose project have in common."""
+
+    engine: Annotated[Literal["docker", "podman"], Meta(description="docker or podman")] = "docker"
+    environment: Environment = field(default_factory=dict)
+    pull: Flag = False
+    start_timeout_s: Seconds = 300.0
+
+    def __post_init__(self) -> None:
+        if any("\n" in f"{name}{text}" for name, text in self.environment.items()):
+            raise ValueError("'environment' may not contain line breaks; mount a file instead")
+
+
+class ComposeSettings(ContainerSettings, frozen=True):
+    """The settings of a Compose project."""
+
+    compose: Annotated[str, Meta(pattern=r"\A/[^,]+\Z", description="an absolute path without commas")]
+
+
+class ImageSettings(ContainerSettings, frozen=True):
+    """The settings of a single container."""
+
+    image: Annotated[str, Meta(pattern=r"\A\w[!-~]*\Z", description="the name of an image, unless 'compose' is set")]
+    command: _Words = ""
+    options: _Words = ""
 
 
 class _Record(msgspec.Struct):
@@ -91,22 +122,10 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` for an invalid name, an unknown key or an invalid value."""
-        form = ("compose",) if "compose" in config else ("image", "command", "options")
-        validate_keys(sid, config, *form, "engine", "environment", "pull", "start_timeout_s", "stop_timeout_s")
-        validate_durations(sid, config, "start_timeout_s", "stop_timeout_s")
-        source = config.get(form[0])
-        if not isinstance(source, str) or not re.fullmatch(r"/[^\0,]+" if "compose" in config else r"\w[!-~]*", source):
-            raise ServiceError(f"{sid}: 'image' must be the name of an image, or 'compose' an absolute path")
-        if config.get("engine", "docker") not in ("docker", "podman"):
-            raise ServiceError(f"{sid}: 'engine' must be docker or podman")
+        form = ComposeSettings if "compose" in config else ImageSettings
+        form.parse(sid, config)
         if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", sid.partition(":")[2]):
             raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
-        if not isinstance(config.get("pull", False), bool):
-            raise ServiceError(f"{sid}: 'pull' must be true or false")
-        if any(
-            "\n" in name + str(text) for name, text in parse_environment(sid, config.get("environment", {})).items()
-        ):
-            raise ServiceError(f"{sid}: 'environment' may not contain line breaks; mount a file instead")
         _split(sid, config, "command")
         if option := next(filter(_RESERVED_OPTION.fullmatch, _split(sid, config, "options")), ""):
             name = option.partition("=")[0] if option.startswith("--") else option[:2]
@@ -272,10 +291,9 @@ class _Service:
         return str(self.directory / name)
 
     def create(self, config: Config, project: dict[str, Any]) -> None:
-        engine = self.engine
-        pull = "--pull=missing" if config.get("pull") else "--pull=never"
-        variables = _read_variables(self.sid, config)
-        timeout_s = get_duration_s(config, "start_timeout_s", START_TIMEOUT_S)
+        engine, variables = self.engine, _read_variables(self.sid, config)
+        pull = "--pull=missing" if ContainerSettings.get(self.sid, config, "pull") else "--pull=never"
+        timeout_s = ContainerSettings.get_timeout_s(config, "start_timeout_s")
         if project:
             file = self._write("compose.json", json.dumps(project).encode())
             command = ["compose", "--project-name", engine.name, "--file", file]
@@ -400,16 +418,16 @@ def _list_layouts(engine: Engine, config: Config, project: dict[str, Any]) -> li
 
 def _split(sid: str, config: Config, key: str) -> list[str]:
     """Return the words of a setting, which is a list or is split as by a shell."""
-    words = config.get(key, [])
-    with suppress(ValueError):
-        words = shlex.split(words) if isinstance(words, str) else words
-    if not isinstance(words, list) or not all(isinstance(word, str) and "\0" not in word for word in words):
-        raise ServiceError(f"{sid}: {key!r} must be a list of strings, or words with balanced quotes")
-    return words
+    words: str | list[str] = ImageSettings.get(sid, config, key)
+    try:
+        return shlex.split(words) if isinstance(words, str) else words
+    except ValueError:
+        raise ServiceError(f"{sid}: {key!r} must be a list of strings, or words with balanced quotes") from None
 
 
 def _read_variables(sid: str, config: Config) -> dict[str, str]:
-    return {name: read_text(sid, text) for name, text in parse_environment(sid, config.get("environment", {})).items()}
+    environment = ContainerSettings.get(sid, config, "environment")
+    return {name: read_text(sid, text) for name, text in environment.items()}
 
 
 def _find_mounted(containers: list[Container]) -> str:

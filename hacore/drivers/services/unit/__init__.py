@@ -20,12 +20,14 @@ import signal
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import ClassVar
+from typing import Annotated, ClassVar
+
+from msgspec import Meta
 
 from hacore.drivers.services import starters, systemctl
 from hacore.drivers.services.execution import pause
 from hacore.drivers.services.footprint import TICK_S, Footprint
-from hacore.drivers.services.settings import validate_durations, validate_keys
+from hacore.drivers.services.settings import TypeSettings
 from hacore.drivers.services.systemctl import UnitProperties
 from hacore.drivers.services.unit import unit_hold
 from hacore.drivers.services.unit.unit_reader import (
@@ -82,11 +84,20 @@ KILL_WAIT_S = 10.0
 """How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
 POLL_INTERVAL_S = 0.1
 
-_UNIT = re.compile(r"[A-Za-z0-9:_.\\@-]{1,247}\.service\Z")
+_UNIT_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}\.service\Z"
 _OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|timer|path|target|slice|scope|device)\Z")
 _MACHINE_TARGET = re.compile(
     r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
 )
+
+
+class UnitSettings(TypeSettings, frozen=True):
+    """The settings of a ``unit`` service."""
+
+    unit: Annotated[
+        str, Meta(pattern=_UNIT_PATTERN, description="the name of a systemd service, such as nginx.service")
+    ] = ""
+    """By default, it follows from the service's id: see :func:`unit_name`."""
 
 
 class SystemdDriver(Adoptable, Coupled, Inspectable):
@@ -102,11 +113,10 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` for an invalid unit name, an unknown key or an invalid timeout."""
-        validate_keys(sid, config, "unit", "stop_timeout_s")
-        validate_durations(sid, config, "stop_timeout_s")
         if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
             advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
             raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
+        UnitSettings.parse(sid, config)
         if (name := unit_name(sid, config)).endswith("@.service"):
             raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
         if name == unit_hold.HACORE_UNIT:
@@ -281,9 +291,8 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
 
 def unit_name(sid: str, config: Config) -> str:
     """Return the unit's name. Raises :class:`ServiceError` if it is not the name of a service unit."""
-    unit = config.get("unit", f"{sid.partition(':')[2].removesuffix('.service')}.service")
-    if not isinstance(unit, str) or not _UNIT.match(unit):
-        raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, such as nginx.service")
+    default = f"{sid.partition(':')[2].removesuffix('.service')}.service"
+    unit: str = UnitSettings.get(sid, {"unit": default, **config}, "unit")
     return unit
 
 
