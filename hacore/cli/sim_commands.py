@@ -272,7 +272,7 @@ def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
 
 
 if TYPE_CHECKING:
-    from hacore.lab.trace_check.checker import CheckResult
+    from hacore.lab.trace_check.checker import TraceCheckResult
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")
@@ -331,7 +331,7 @@ def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json:
     ctx.exit(0 if ok else EXIT_UNSAFE)
 
 
-def summary(report: CheckResult) -> str:
+def summary(report: TraceCheckResult) -> str:
     """Summarize a check in one line."""
     size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
     partial = f"; {report.partial} without their start" if report.partial else ""

@@ -139,10 +139,14 @@ class NodeDuties:
             return Job(record.request_id, sid, record.state, {}, record.target, here=False)
         if resource is None or record.state in _STATES_WITHOUT_JOB:
             return None
+        is_watch = executed and record.state == "started"
+        checks = dict(resource.member_health)
+        if resource.health:
+            checks[WHOLE] = resource.health
         return Job(
             request_id=record.request_id,
             sid=sid,
-            state="watch" if executed and record.state == "started" else record.state,
+            state="watch" if is_watch else record.state,
             config=resource.config,
             target=record.target,
             timeout_s=record.timeout_s,
@@ -152,10 +156,10 @@ class NodeDuties:
             version=resource.version,
             restart=restart,
             crash_looping=crash_looping,
-            released_by=() if executed and record.state == "started" else tuple(record.released_by),
+            released_by=() if is_watch else tuple(record.released_by),
             is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
-            checks=resource.member_health | ({WHOLE: resource.health} if resource.health else {}),
+            checks=checks,
         )
 
     def is_too_early(self, record: ServiceRecord) -> bool:
@@ -197,7 +201,8 @@ class NodeDuties:
     def belongs_here(self, sid: str) -> bool:
         """Whether the service's record or its configuration names this node."""
         record, resource = self.status.services.get(sid), self.resources.get(sid)
-        return self.node in (record and record.node, record and record.target, resource and resource.node)
+        is_in_record = record is not None and self.node in {record.node, record.target}
+        return is_in_record or (resource is not None and resource.node == self.node)
 
     @cached_property
     def foreign_services(self) -> Sequence[str]:
@@ -368,7 +373,7 @@ class StatusChanges:
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
             cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},
-            health={it.request_id: dict(parts) for _, it in local if (parts := health.get(it.request_id))},
+            health={record.request_id: dict(parts) for _, record in local if (parts := health.get(record.request_id))},
         )
 
     def forget_outcomes(self) -> None:

@@ -239,7 +239,7 @@ class StateMachine:
         yield from ()
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
-        """Called after each step that changed the state that operators see."""
+        """React to a step that has changed the state that operators see."""
         yield from ()
 
     def decisions_of(self, row: Row) -> tuple[RowDecision, ...]:
@@ -272,8 +272,10 @@ class StateMachine:
 
     def run_steps(self) -> RequestGenerator[None]:
         """Step until a row ends the round."""
-        while not (yield from self.step()).ends_round:
-            pass
+        while True:
+            row = yield from self.step()
+            if row.ends_round:
+                return
 
     def expected_revisions(self) -> dict[str, int] | None:
         """The revisions that the store must check for the row that fired; None if a fact is known not to hold."""
@@ -393,12 +395,13 @@ class Daemon(StateMachine):
     def _heartbeat(self) -> RequestGenerator[None]:
         reports = yield from self.make_reports()
         if reports or not self.has_written_heartbeat:
-            yield from self.transact({**(yield from self.make_heartbeat()), **reports})
+            heartbeat = yield from self.make_heartbeat()
+            yield from self.transact(heartbeat | reports)
 
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the node's next heartbeat, by its key."""
-        at_s = round((yield from ask(WallClock())), 1)
-        return {heartbeat_key(self.node): {"by": self.name, "at_s": at_s, EXTENDS_LEASES: True}}
+        at_s = yield from ask(WallClock())
+        return {heartbeat_key(self.node): {"by": self.name, "at_s": round(at_s, 1), EXTENDS_LEASES: True}}
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the documents to write together with a heartbeat."""

@@ -426,7 +426,8 @@ class Crm(Daemon):
             self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
         if not self._is_master or has_pending_work(snapshot):
             self.last_busy_s = self.now_s
-        is_candidate, decisions = protocol.ELIGIBLE in facts, self.decisions
+        is_candidate = protocol.ELIGIBLE in facts
+        decisions = self.decisions
         basis = (self._is_master, is_candidate, observations, _decisive_revisions(snapshot))
         if basis == decisions.basis:
             return

@@ -71,7 +71,7 @@ class RunningJobs:
         return sid in self.running or sid in self.blocked
 
     def count_checks(self) -> int:
-        return sum(map(is_check, self.running.values()))
+        return len([job for job in self.running.values() if is_check(job)])
 
     def count_other_jobs(self) -> int:
         """Return how many running jobs are not checks."""
@@ -461,9 +461,10 @@ class JobQueue:
 
     def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
         """Mark the chosen job as running, and return it."""
-        job, self.chosen_job = self.chosen_job, None
+        job = self.chosen_job
         if job is None:
             raise RuntimeError("no job was chosen")
+        self.chosen_job = None
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
         self.workers.record_start(job, round_start_s)

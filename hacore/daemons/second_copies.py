@@ -172,9 +172,9 @@ class SecondCopies:
         is_new = state == "found"
         if state != last.state and is_new != last.may_run:
             reason = outcome.problem.reason if outcome.problem else ""
-            at_s = round((yield from ask(WallClock())), 1)
+            at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
-            self.reports[outcome.sid] = CopyReport(state, at_s, count, reason)
+            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason)
             about = {"sid": outcome.sid, "to": state}
             if reason:
                 about["problem"] = reason

@@ -131,12 +131,13 @@ class Departure:
         timing = self._timing
         if self._began_s == inf:
             self._began_s, self._needed_until_s = now_s, now_s + PEER_DELAY_S
-        others, elapsed_s = [node for node in online if node != self._node], now_s - self._began_s
+        others = [node for node in online if node != self._node]
+        elapsed_s = now_s - self._began_s
         self.is_silent = False
         if snapshot is not None:
             is_announced = has_departed(snapshot, self._node)
-            is_needed = any(self._is_needed_by(snapshot, node, elapsed_s) for node in others)
-            is_needed |= not is_announced and elapsed_s < timing.watchdog_s
+            is_announcing = not is_announced and elapsed_s < timing.watchdog_s
+            is_needed = is_announcing or any(self._is_needed_by(snapshot, node, elapsed_s) for node in others)
             self._needed_until_s = now_s + timing.offline_s if is_needed else -inf
             self.is_silent = is_announced and not all(_is_leaving(snapshot, node) for node in others)
         is_asked = now_s - self._asked_s < timing.watchdog_s

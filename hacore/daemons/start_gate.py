@@ -71,7 +71,8 @@ class LocalCheck:
 
     def begin(self, questions: Questions, passing_peers: list[str], now_s: float) -> None:
         self.questions, self._passing_peers = questions, passing_peers
-        self.is_running, self.is_regular = True, now_s >= self.due_s
+        self.is_running = True
+        self.is_regular = now_s >= self.due_s
         if self.is_regular:
             self.due_s = now_s + self.counter.interval_s(now_s)
 

@@ -108,12 +108,14 @@ class WatchdogMux(StateMachine):
 
     @performs(protocol.OPEN_HARDWARE)
     def _open_hardware(self) -> RequestGenerator[None]:
-        self.next_feed_s, self.is_timeout_long = self.now_s + self.timing.feed_s, False
+        self.next_feed_s = self.now_s + self.timing.feed_s
+        self.is_timeout_long = False
         self.hardware_open = yield from ask(OpenHardware())
 
     @performs(protocol.FEED_HARDWARE, protocol.FEED_LONG)
     def _feed_hardware(self, action: Action) -> RequestGenerator[None]:
-        self.fed_in_round, self.is_timeout_long = True, action == protocol.FEED_LONG
+        self.fed_in_round = True
+        self.is_timeout_long = action == protocol.FEED_LONG
         timeout_s = self.timing.long_hardware_s if self.is_timeout_long else self.timing.hardware_s
         self.next_feed_s = self.now_s + self.timing.feed_interval_s(timeout_s)
         yield from ask(FeedHardware(timeout_s))
@@ -135,7 +137,8 @@ class WatchdogMux(StateMachine):
     def _accept(self) -> RequestGenerator[None]:
         yield from ask(SaveDeadlines({**self.deadlines}))
         has_resumed = self._has_message("resume", admitted=True)
-        yield from ask(Reply(self._client, Accepted(self.deadlines[self._client]) if has_resumed else Accepted()))
+        answer = Accepted(self.deadlines[self._client]) if has_resumed else Accepted()
+        yield from ask(Reply(self._client, answer))
 
     @performs(protocol.REFUSE)
     def _refuse(self) -> RequestGenerator[None]:

@@ -95,12 +95,10 @@ class Worker(StateMachine):
             return
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
-            move = (
-                {"how": self._move_command, "target": self.job.target}
-                if kind in {"move_finished", "move_failed"}
-                else {}
-            )
-            yield from ask(EmitEvent(kind, {"sid": sid, **move}))
+            about = {"sid": sid}
+            if kind in {"move_finished", "move_failed"}:
+                about |= {"how": self._move_command, "target": self.job.target}
+            yield from ask(EmitEvent(kind, about))
 
     @property
     def _move_command(self) -> str:
@@ -158,9 +156,8 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        yield from ask(
-            RestartMembers(self.job.sid, self.job.config, self.failed_member or self.observation.next_member)
-        )
+        first = self.failed_member or self.observation.next_member
+        yield from ask(RestartMembers(self.job.sid, self.job.config, first))
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:
@@ -185,6 +182,8 @@ class Worker(StateMachine):
         sid, target = self.job.sid, self.job.target
         is_stopped = self.observation.state == "stopped"
         is_migration = action == protocol.MOVE_SERVICE and self.job.state == "migrate"
-        self.is_live = is_migration and (is_stopped or (yield from ask(CanMigrate(sid))))
+        self.is_live = is_migration
+        if is_migration and not is_stopped:
+            self.is_live = yield from ask(CanMigrate(sid))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

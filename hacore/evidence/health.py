@@ -36,13 +36,15 @@ class Monitor:
     """The check of a service, or of the member ``part`` of a group."""
 
     def __init__(self, sid: str, part: str, counter: CheckCounter) -> None:
-        self.sid, self.part, self.counter, self.health = sid, part, counter, Health(STARTING)
+        self.sid, self.part, self.counter = sid, part, counter
+        self.health = Health(STARTING)
         self.cancel: Callable[[], None] = lambda: None
 
     def record(self, result: CheckResult, now_s: float) -> bool:
         """Count a result, and return whether the health has changed. It keeps its first reason, to save writes."""
         self.counter.record(result, now_s)
-        old, state = self.health, UNKNOWN if result.outcome == UNKNOWN else self.counter.state
+        old = self.health
+        state = UNKNOWN if result.outcome == UNKNOWN else self.counter.state
         if state != old.state or not old.reason:
             self.health = Health(state, "" if state == HEALTHY else result.reason)
         return self.health != old
@@ -87,13 +89,14 @@ class HealthTracker:
         if found.state == "stopped" or found.busy:
             self.forget(job.sid)
             return found
-        is_partial = found.state == "broken"
-        running = [part for part in members if not is_partial or part in found.running_members]
-        running += [] if is_partial else [WHOLE]
-        checked = [part for part in running if _name(part) in job.checks] if job.state in {"started", "watch"} else []
-        states = {
-            part: Health("waiting" if found.next_member else "stopped") for part in members if part not in running
-        }
+        running = [*members, WHOLE]
+        if found.state == "broken":
+            running = [part for part in members if part in found.running_members]
+        checked = []
+        if job.state in {"started", "watch"}:
+            checked = [part for part in running if _name(part) in job.checks]
+        not_running = Health("waiting" if found.next_member else "stopped")
+        states = {part: not_running for part in members if part not in running}
         if WHOLE not in checked:
             states |= {part: Health(UNMONITORED) for part in processless if part in running}
         invalid = Health(UNKNOWN, "its settings are invalid")

@@ -115,7 +115,7 @@ class FailedCommand(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class UnitHistory:
+class UnitMemory:
     """What a node has seen earlier, during the start of a unit that systemd identifies as ``invocation``."""
 
     invocation: str = ""
@@ -160,7 +160,7 @@ class Unit:
     """For how long it has been in its ``sub_state``."""
     has_stop_command: bool = False
     failed_stop_commands: tuple[FailedCommand, ...] = ()
-    history: UnitHistory = UnitHistory()
+    memory: UnitMemory = UnitMemory()
 
 
 @dataclass(frozen=True, slots=True)

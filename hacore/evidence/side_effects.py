@@ -56,9 +56,9 @@ class SideEffect(NamedTuple):
         """The id of the Proxmox VE guest that it is a part of; "" if there is none."""
         return match[1] if self.is_workload and (match := _PROXMOX_GUEST.search(self.name)) else ""
 
-    def is_nested(self, root_group: str) -> bool:
+    def is_nested(self, root_cgroup: str) -> bool:
         """Whether it is a unit of a user or a container, which may have the name of one of this machine's units."""
-        return self.is_workload and re.sub(r"(/[^/]+\.slice)*/[^/]+$", "", self.name) != root_group
+        return self.is_workload and re.sub(r"(/[^/]+\.slice)*/[^/]+$", "", self.name) != root_cgroup
 
     def is_made_by(self, programs: Words) -> bool:
         """Whether one of the programs asks for such workloads. Engines put their name first: docker-ID.scope."""
@@ -155,9 +155,9 @@ def find_newer(record: Record, words: Words, survey: Survey) -> set[SideEffect]:
     return new
 
 
-def drop_explained(new: Iterable[SideEffect], names: Collection[str], root_group: str) -> set[SideEffect]:
+def drop_explained(new: Iterable[SideEffect], names: Collection[str], root_cgroup: str) -> set[SideEffect]:
     """Return the side effects that have none of these short names, or that are no units of this machine."""
-    return {found for found in new if found.is_nested(root_group) or found.short_name.removeprefix("_") not in names}
+    return {found for found in new if found.is_nested(root_cgroup) or found.short_name.removeprefix("_") not in names}
 
 
 def find_suspects(scene: Scene) -> dict[SideEffect, Suspicion]:

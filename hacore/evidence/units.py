@@ -11,7 +11,7 @@ The service is the named unit with its *parts*:
 It has ended when all of them are down. It works while the named unit and the service units among the parts that it
 pulls in are active, and have their main processes. ``ActiveState`` alone does not show that: a unit with
 ``RemainAfterExit=yes`` stays active without a process, and one without ``MainPID`` while any child lives. So each node
-keeps a :class:`UnitHistory` of the main processes that it has seen.
+keeps a :class:`UnitMemory` of the main processes that it has seen.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from hacore.evidence.observations import (
     Report,
     TopProcess,
     Unit,
-    UnitHistory,
     UnitLinks,
+    UnitMemory,
     Units,
     Unmonitored,
 )
@@ -85,26 +85,26 @@ def is_trigger(name: str) -> bool:
 # -------------------------------------------------------------------------------------------------- main processes
 
 
-def update_history(unit: Unit) -> UnitHistory:
-    """Return the unit's history, with the main processes that it has now."""
-    history = get_history(unit)
+def update_memory(unit: Unit) -> UnitMemory:
+    """Return the unit's memory, with the main processes that it has now."""
+    memory = get_memory(unit)
     if unit.state != "active" or unit.has_job:
-        return history
-    main_pids = history.main_pids
+        return memory
+    main_pids = memory.main_pids
     if unit.main_pid:
         main_pids = (unit.main_pid,)
-    elif not main_pids or unit.reload_pid not in {0, history.reload_pid}:  # a reload may replace the daemon
+    elif not main_pids or unit.reload_pid not in {0, memory.reload_pid}:  # a reload may replace the daemon
         candidates = [it for it in unit.top_processes if it.leads_session or not _has_main_process(unit)]
         main_pids = _guess_main_pids([it for it in candidates if it.pid not in main_pids]) or main_pids
-    had_processes = history.had_processes or bool(unit.pids)
-    return UnitHistory(unit.invocation, main_pids, unit.reload_pid, had_processes)
+    had_processes = memory.had_processes or bool(unit.pids)
+    return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes)
 
 
-def get_history(unit: Unit) -> UnitHistory:
+def get_memory(unit: Unit) -> UnitMemory:
     """Return what applies to the current start. A forking unit that has had a daemon must have one each time."""
-    if unit.invocation in {"", unit.history.invocation}:
-        return unit.history
-    return UnitHistory(unit.invocation, had_processes=unit.history.had_processes and unit.type == "forking")
+    if unit.invocation in {"", unit.memory.invocation}:
+        return unit.memory
+    return UnitMemory(unit.invocation, had_processes=unit.memory.had_processes and unit.type == "forking")
 
 
 def _guess_main_pids(candidates: Sequence[TopProcess]) -> tuple[int, ...]:
@@ -117,15 +117,15 @@ def _is_alive(unit: Unit, pid: int) -> bool:
 
 
 def _has_main_process(unit: Unit) -> bool:
-    return any(_is_alive(unit, pid) for pid in get_history(unit).main_pids)
+    return any(_is_alive(unit, pid) for pid in get_memory(unit).main_pids)
 
 
 def has_lost_main_process(unit: Unit) -> bool:
     """Whether a main process has ended, or all processes of a unit without a known one."""
-    history = update_history(unit)
-    if history.main_pids:
-        return not all(_is_alive(unit, pid) for pid in history.main_pids)
-    return history.had_processes and not unit.pids
+    memory = update_memory(unit)
+    if memory.main_pids:
+        return not all(_is_alive(unit, pid) for pid in memory.main_pids)
+    return memory.had_processes and not unit.pids
 
 
 # ----------------------------------------------------------------------------------------------------------- stops
@@ -151,23 +151,23 @@ def has_ended_stop_command(unit: Unit) -> bool:
     return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES
 
 
-def record_stop_request(unit: Unit) -> UnitHistory:
-    """Return the history of a unit whose stop begins now."""
-    history = update_history(unit)
+def record_stop_request(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit whose stop begins now."""
+    memory = update_memory(unit)
     has_worked = unit.state in {"active", "reloading"} and not has_lost_main_process(unit)
-    return replace(history, is_stopping=history.is_stopping or has_worked)
+    return replace(memory, is_stopping=memory.is_stopping or has_worked)
 
 
-def record_stop_progress(unit: Unit) -> UnitHistory:
-    """Return the history of a unit that is being stopped."""
-    history = get_history(unit)
+def record_stop_progress(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit that is being stopped."""
+    memory = get_memory(unit)
     is_waiting = unit.type == "forking" and unit.sub_state == "stop" and unit.state_age_s >= SLOW_STOP_S
-    return replace(history, was_slow=True) if is_waiting and _has_main_process(unit) else history
+    return replace(memory, was_slow=True) if is_waiting and _has_main_process(unit) else memory
 
 
-def record_stop_failure(unit: Unit) -> UnitHistory:
-    """Return the history of a unit whose stop has ended."""
-    return replace(get_history(unit), stop_failure=explain_failed_stop(unit))
+def record_stop_failure(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit whose stop has ended."""
+    return replace(get_memory(unit), stop_failure=explain_failed_stop(unit))
 
 
 def is_abandoned(unit: Unit) -> bool:
@@ -175,7 +175,7 @@ def is_abandoned(unit: Unit) -> bool:
 
     The stop command of an init script may return as soon as it has sent SIGTERM, so its daemon gets time to exit.
     """
-    is_exiting = unit.has_stop_command and get_history(unit).is_stopping and _has_main_process(unit)
+    is_exiting = unit.has_stop_command and get_memory(unit).is_stopping and _has_main_process(unit)
     return unit.state in STOPPED_STATES and not is_exiting
 
 
@@ -192,14 +192,14 @@ def explain_failed_stop(unit: Unit) -> str:
     """
     if unit.state != "failed":
         return ""
-    history = get_history(unit)
-    is_only_evidence = outlives_processes(unit) and not history.had_processes
+    memory = get_memory(unit)
+    is_only_evidence = outlives_processes(unit) and not memory.had_processes
     for command in unit.failed_stop_commands:
-        has_timed_out = command.was_killed or (history.was_slow and command.setting == "ExecStop")
-        if is_only_evidence or (history.is_stopping and not has_timed_out):
+        has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")
+        if is_only_evidence or (memory.is_stopping and not has_timed_out):
             failure = f"{command.setting}={command.program} has failed with status {command.status}"
             return f"{failure}; end what it should have ended, then run `systemctl reset-failed {unit.name}`"
-    return history.stop_failure
+    return memory.stop_failure
 
 
 # -------------------------------------------------------------------------------------------------------- verdicts
@@ -220,7 +220,7 @@ def interpret(observation: Units) -> list[Evidence]:
         return [*found, PendingStart()]
     if not any(unit.pids or unit.main_pid for unit in needed):
         return [*found, Unmonitored()]
-    main_pids = [pid for unit in needed for pid in update_history(unit).main_pids if _is_alive(unit, pid)]
+    main_pids = [pid for unit in needed for pid in update_memory(unit).main_pids if _is_alive(unit, pid)]
     return [*found, *(MainProcess(is_alive=True, pid=pid) for pid in main_pids)]
 
 

@@ -90,7 +90,7 @@ class Context(NamedTuple):
     """Whether the current operation has stopped the service, and has verified its end."""
 
 
-class Finding(NamedTuple):
+class Judgement(NamedTuple):
     """Both verdicts about a service or a member of a group, from the same observations."""
 
     sid: str
@@ -113,7 +113,8 @@ class Finding(NamedTuple):
     def explain(self) -> str:
         """Return a line for operators about a service that does not work."""
         reasons = dict.fromkeys(filter(None, (self.works.reason, self.ended.reason)))
-        return f"{self.sid}: {', but '.join(reasons) or 'it is not running'}"
+        text = ", but ".join(reasons) or "it is not running"
+        return f"{self.sid}: {text}"
 
 
 _STATES: dict[tuple[Truth, Truth], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}
@@ -153,13 +154,18 @@ def weigh(observation: Evidence) -> Weight:
     return weight
 
 
-def judge(sid: str, observations: Observations, context: Context = Context()) -> Finding:  # noqa: B008 - immutable
+def judge(sid: str, observations: Observations, context: Context = Context()) -> Judgement:  # noqa: B008 - immutable
     """Return both verdicts."""
-    evidence = [part for it in observations for part in (interpret(it) if isinstance(it, Units) else [it])]
+    evidence: list[Evidence] = []
+    for observation in observations:
+        if isinstance(observation, Units):
+            evidence += interpret(observation)
+        else:
+            evidence.append(observation)
     weights = [weigh(_correct(it, evidence, context) if isinstance(it, Report) else it) for it in evidence]
     works = _combine(((it.works, it.text) for it in weights), Verdict(NO))
     ended = _combine(((it.ended, it.text) for it in weights), Verdict(UNKNOWN, "nothing shows whether it has ended"))
-    return Finding(sid, works, ended, any(weight.is_presence for weight in weights), evidence)
+    return Judgement(sid, works, ended, any(weight.is_presence for weight in weights), evidence)
 
 
 def judge_end(observations: Observations) -> Verdict:
@@ -199,21 +205,21 @@ def _is_clear(kernel: Observations) -> bool:
     return judge_end(kernel).answer is YES
 
 
-class GroupFinding(NamedTuple):
+class GroupJudgement(NamedTuple):
     """The verdicts about all members of a service, in start order. A service that is no group is its only member."""
 
-    members: Sequence[Finding]
+    members: Sequence[Judgement]
     position: int
     """The index of the member that decides the state."""
     running: tuple[str, ...]
 
     @property
-    def decisive(self) -> Finding:
+    def decisive(self) -> Judgement:
         return self.members[self.position]
 
     @property
     def state(self) -> State:
-        """A group runs if all its members do, and is stopped if all have ended."""
+        """The state of the whole: running if all its members are, and stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
     def list_processless(self) -> list[str]:
@@ -226,10 +232,10 @@ class GroupFinding(NamedTuple):
         return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
 
 
-def judge_group(members: Sequence[Finding]) -> GroupFinding:
+def judge_group(members: Sequence[Judgement]) -> GroupJudgement:
     """Return the state of a service from those of its members, of which it has at least one."""
     states = [member.state for member in members]
     running = tuple(member.sid for member, state in zip(members, states, strict=True) if state == "running")
     expected = "running" if running else "stopped"
     position = next((number for number, state in enumerate(states) if state != expected), 0)
-    return GroupFinding(members, position, running)
+    return GroupJudgement(members, position, running)

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from hacore.documents.checks import UNHEALTHY
 from hacore.evidence.health import HealthTracker, find_last_to_start
-from hacore.evidence.verdicts import Context, GroupFinding
+from hacore.evidence.verdicts import Context, GroupJudgement
 from hacore.operations.driver import (
     Config,
     Lockable,
@@ -58,14 +58,17 @@ class JobOperations:
     # ------------------------------------------------------------------------------------------------------- probe
 
     def probe(self, _: Probe) -> Observation:
-        """See :class:`Probe`. Raises :class:`ServiceError` if the state is unknown."""
+        """Return the state of the service on this node. Raises :class:`ServiceError` if it is unknown."""
         job = self.add_own_checks()
         # An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after.
         with self._host.take_turn(job):
-            found = self._probe_locked(busy) if (busy := self._find_lock()) else None
-        if found is None and (found := self._probe_unlocked(job)).state != "running":
-            with self._host.take_turn(job):
-                found = replace(found, busy=self._find_lock())
+            busy = self._find_lock()
+            found = self._probe_locked(busy) if busy else None
+        if found is None:
+            found = self._probe_unlocked(job)
+            if found.state != "running":
+                with self._host.take_turn(job):
+                    found = replace(found, busy=self._find_lock())
         if found.busy:
             found = self._assess(job, job.config, found)
         return self._add_local_data(found) if job.target else found
@@ -117,10 +120,10 @@ class JobOperations:
                 return self._assess(job, config, observation)
         return self._assess(job, job.config, Observation("stopped" if recorded is None else "broken"))
 
-    def _observe_with_retries(self, job: Job, config: Config, *, was_started: bool) -> GroupFinding:
+    def _observe_with_retries(self, job: Job, config: Config, *, was_started: bool) -> GroupJudgement:
         """Return the first verdict that is known, because a transient error must not put a service into state error."""
         context = Context(was_just_stopped=self._has_stopped and self._sid in self._silent)
-        failures: list[GroupFinding] = []
+        failures: list[GroupJudgement] = []
         while (found := self._observe(config, context)).state == "unknown":
             failures.append(found)
             if len(failures) == PROBE_TRIES or self._health.is_unhealthy(job):
@@ -133,13 +136,13 @@ class JobOperations:
             self._silent.discard(self._sid)
         return found
 
-    def _observe(self, config: Config, context: Context) -> GroupFinding:
+    def _observe(self, config: Config, context: Context) -> GroupJudgement:
         found = self._open(config).observe(context)
         self.main_pids = found.list_main_pids()
         self._processless = [WHOLE if sid == self._sid else sid for sid in found.list_processless()]
         return found
 
-    def _conclude(self, job: Job, config: Config, found: GroupFinding, *, was_started: bool) -> Observation:
+    def _conclude(self, job: Job, config: Config, found: GroupJudgement, *, was_started: bool) -> Observation:
         """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown."""
         if found.state == "running" or found.state == "stopped":  # noqa: PLR1714 - mypy needs this form
             return Observation(found.state)
@@ -167,12 +170,13 @@ class JobOperations:
         judged = self._health.assess(job, members, found, self._host.read_clock_s(), self._processless)
         for part, health in self._health.report(self._sid).items():
             if health.state == UNHEALTHY and judged.state == "broken":
-                problem = ServiceError(f"{part or self._sid}: health check failed: {health.reason}")
+                subject = self._sid if part == WHOLE else part
+                problem = ServiceError(f"{subject}: health check failed: {health.reason}")
                 self._host.report_problem(self._sid, problem)
         # After a change, a former member may belong to another service.
         return judged if self._is_current(config) else replace(judged, is_repairable=False)
 
-    def _adopt(self, config: Config, found: GroupFinding) -> None:
+    def _adopt(self, config: Config, found: GroupJudgement) -> None:
         """Record a service that was found here as started, unless the disk has that record."""
         started, settings = self._host.started, split_config(config)[0]
         with suppress(ServiceError):
@@ -184,7 +188,7 @@ class JobOperations:
     # ----------------------------------------------------------------------------------------------------- changes
 
     def start(self, request: Start) -> None:
-        """See :class:`Start`."""
+        """Record the start, and start the service. A failure is reported, and shows in the next probe."""
         self._has_stopped = False
         self._health.forget(self._sid)
         if not self._try(lambda: self._prepare_start(request.config)):
@@ -207,7 +211,7 @@ class JobOperations:
         service.take_over(self._job.released_by)
 
     def restart_members(self, request: RestartMembers) -> None:
-        """See :class:`RestartMembers`."""
+        """Stop a member of a group and those after it, and start them again if these stops succeed."""
 
         def restart() -> None:
             service = self._open(request.config)
@@ -222,10 +226,11 @@ class JobOperations:
         self._try(restart)
 
     def stop(self, request: Stop) -> bool:
-        """See :class:`Stop`."""
+        """Stop the service, and return whether all of it has ended, including its writes to shared storage."""
 
         def stop() -> None:
-            config, ports = with_timeouts_of(request.config, self._read_record()), self._host.list_server_ports()
+            config = with_timeouts_of(request.config, self._read_record())
+            ports = self._host.list_server_ports()
             with self._explain_outdated(config):
                 service = self._open(config)
                 service.add_running_members(request.config)
@@ -249,7 +254,7 @@ class JobOperations:
         return False
 
     def unlock(self, request: AbortOperation | RemoveLock) -> bool:
-        """See :class:`AbortOperation` and :class:`RemoveLock`."""
+        """End the operation that has locked the service, or remove its lock. Returns whether that succeeded."""
 
         def unlock() -> None:
             for driver, member in self._open(request.config).select(Lockable):
@@ -261,7 +266,7 @@ class JobOperations:
         return self._try(unlock)
 
     def migrate(self, request: Migrate) -> bool:
-        """See :class:`Migrate`. Raises :class:`ServiceError` if the service may be on either node."""
+        """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
         try:
             has_moved = self._open(with_timeouts_of(request.config, self._read_record())).migrate(request.target)
         except MoveFailedError as problem:

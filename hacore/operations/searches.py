@@ -81,7 +81,8 @@ class CopySearch:
 
     def stop_copies(self, job: Job, own: Sequence[Job]) -> None:
         """Stop the members that run here, in reverse order. Raises :class:`ServiceError` unless all have ended."""
-        service, ports = Service(self.host, job.sid, job.config), self.host.list_server_ports()
+        service = Service(self.host, job.sid, job.config)
+        ports = self.host.list_server_ports()
         for member in reversed(self.list_copies(job, own)):
             self.stop_revived(member)
             service.stop_alone(member, None)

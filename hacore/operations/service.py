@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import TypeVar, cast
 
 from hacore.evidence.observations import Observations, PendingStart, Report, Unknown
-from hacore.evidence.verdicts import YES, Context, Finding, GroupFinding, judge, judge_end, judge_group
+from hacore.evidence.verdicts import YES, Context, GroupJudgement, Judgement, judge, judge_end, judge_group
 from hacore.operations.driver import (
     Adoptable,
     Config,
@@ -59,8 +59,8 @@ def collect(member: Member, observe: Callable[[str, Config], Observations]) -> O
 
 def require_end(sid: str, observations: Observations) -> None:
     """Raise :class:`ServiceError` unless the observations show that all of the service has ended."""
-    if (finding := judge(sid, observations)).ended.answer is not YES:
-        raise ServiceError(finding.explain())
+    if (judgement := judge(sid, observations)).ended.answer is not YES:
+        raise ServiceError(judgement.explain())
 
 
 class Service:
@@ -86,24 +86,24 @@ class Service:
 
     # --------------------------------------------------------------------------------------------------- observing
 
-    def observe(self, context: Context) -> GroupFinding:
+    def observe(self, context: Context) -> GroupJudgement:
         """Return the verdicts about all members. In a group, the record of each member shows whether it was started."""
         return judge_group(self._observe_members(self.members, context))
 
-    def _observe_members(self, members: Sequence[Member], context: Context) -> list[Finding]:
-        findings = []
+    def _observe_members(self, members: Sequence[Member], context: Context) -> list[Judgement]:
+        judgements = []
         for member in members:
-            findings.append(self._observe_member(member, context))
-            if findings[-1].state == "stopped":
+            judgements.append(self._observe_member(member, context))
+            if judgements[-1].state == "stopped":
                 context = context._replace(lacks_prerequisites=True)
-        return findings
+        return judgements
 
-    def _observe_member(self, member: Member, context: Context) -> Finding:
+    def _observe_member(self, member: Member, context: Context) -> Judgement:
         if self.is_group:
             context = context._replace(was_started=self.host.started.is_member_started(member))
         return judge(member.sid, collect(member, self._drivers[member.sid].observe), context)
 
-    def adopt(self, found: GroupFinding) -> None:
+    def adopt(self, found: GroupJudgement) -> None:
         """Treat the members that run already as started, so that errors of their agents count from now on."""
         for member in self.members:
             if self.is_group and member.sid not in found.running:
@@ -253,16 +253,18 @@ class Service:
         is_started = self.host.started.is_member_started
         if not self.is_group or all(map(is_started, members)):
             return [*reversed(members)]
-        findings = zip(members, self._observe_members(members, Context()), strict=True)
-        return [member for member, found in findings if found.state != "stopped" or is_started(member)][::-1]
+        judgements = zip(members, self._observe_members(members, Context()), strict=True)
+        unstopped = [member for member, found in judgements if found.state != "stopped" or is_started(member)]
+        return unstopped[::-1]
 
     def add_running_members(self, current: Config) -> None:
         """Include the members that the configuration has gained since the start, and that run all the same."""
         with suppress(ServiceError):  # an invalid change must not prevent a stop
-            changed, position = Service(self.host, self.sid, current), 0
+            changed = Service(self.host, self.sid, current)
             if {*changed.member_ids} <= {*self.member_ids}:
                 return
             running = changed.observe(Context()).running
+            position = 0
             for member in changed.members:
                 if member.sid in self.member_ids:
                     position = max(position, self.member_ids.index(member.sid) + 1)
@@ -277,7 +279,7 @@ class Service:
     # ----------------------------------------------------------------------- questions that are put to all members
 
     def can_continue_elsewhere(self) -> bool:
-        """See :meth:`ServiceDriver.can_continue_elsewhere`."""
+        """Whether another daemon or node may complete an interrupted start or migration of any member."""
         return any(self._drivers[member.sid].can_continue_elsewhere(*member) for member in self.members)
 
     def check_containment(self) -> Containment:
@@ -313,7 +315,7 @@ class Service:
         return {use for member in self.members for use in self._drivers[member.sid].list_exclusive_uses(*member)}
 
     def list_probed_names(self) -> set[str]:
-        """See :meth:`ServiceDriver.list_probed_names`."""
+        """Return the names by which probes recognize the members."""
         return {name for member in self.members for name in self._drivers[member.sid].list_probed_names(*member)}
 
     def find_lock(self, released_by: Collection[str]) -> Busy | None:
@@ -332,11 +334,11 @@ class Service:
             driver.take_over(*member, released_by)
 
     def has_local_data(self) -> bool:
-        """See :meth:`Migratable.has_local_data`."""
+        """Whether any member has data on this node only."""
         return any(driver.has_local_data(*member) for driver, member in self.select(Migratable))
 
     def migrate(self, target: str) -> bool:
-        """See :meth:`Migratable.migrate`. A group cannot be migrated."""
+        """Migrate the service, and return whether it is on the target now. A group cannot be migrated."""
         driver = self._drivers.get(self.sid)
         return isinstance(driver, Migratable) and driver.migrate(*self.members[0], target)
 
@@ -346,12 +348,12 @@ class Service:
         return {WHOLE if sid == self.sid else sid.partition(":")[2]: check for sid, check in checks.items() if check}
 
     def check_prerequisites(self) -> None:
-        """See :meth:`Inspectable.check_prerequisites`."""
+        """Raise :class:`ServiceError` if this node lacks something for the start of any member."""
         for driver, member in self.select(Inspectable):
             driver.check_prerequisites(*member)
 
     def check_recovery(self) -> str:
-        """See :meth:`Inspectable.check_recovery`."""
+        """Return what prevents a recovery of the members without a loss of data; else ""."""
         return "; ".join(filter(None, (driver.check_recovery(*member) for driver, member in self.select(Inspectable))))
 
 

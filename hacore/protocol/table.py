@@ -327,7 +327,7 @@ class Table:
         for state in (row.state, row.target):
             if state not in self.by_state:
                 yield f"row {row.id} names the state {state}, which is not declared"
-        if sum(action.scope is not Scope.LOCAL for action in row.do) > 1:
+        if len([action for action in row.do if action.scope is not Scope.LOCAL]) > 1:
             yield f"row {row.id} has two effects outside the process: make it two rows with a state between them"
         if any(fact.source is FactSource.STORE for fact in row.guard.facts()):
             yield f"row {row.id}: only the store can check a fact whose source is 'store': put it into 'given'"
@@ -463,5 +463,7 @@ def _simplify(guard: Guard | bool, fact: Fact | None = None, value: bool = False
             decisive = isinstance(guard, Or)
             if left is decisive or right is decisive:
                 return decisive
-            return right if isinstance(left, bool) else left if isinstance(right, bool) else type(guard)(left, right)
+            if isinstance(left, bool):
+                return right
+            return left if isinstance(right, bool) else type(guard)(left, right)
     return guard if isinstance(guard, bool) else True

@@ -257,19 +257,20 @@ class Timing:
         self._refuse_unsafe()
 
     def _derive_heartbeat_s(self) -> float:
-        """Given timeouts, as in the records of versions without heartbeat_s, may have room only for round_s."""
-        if self.watchdog_s or self.offline_s or self.offline_delay_s:
+        """Return the time between heartbeats, if it is not set."""
+        if self.watchdog_s or self.offline_s or self.offline_delay_s:  # these may have room only for round_s
             return self.round_s
         return min(self.outage_s / HEARTBEATS_PER_OUTAGE, MAX_DERIVED_HEARTBEAT_S)
 
     def _check_setting(self, name: str, value: object) -> None:
-        least = 0 if name in _MAY_BE_ZERO else None
         if isinstance(value, bool) or not isinstance(value, int | float) or not -MAX_VALUE < value < MAX_VALUE:
             raise TimingError(f"{name} is {value!r}, but must be a number, and less than {MAX_VALUE:g}")
         if name in COUNTS and (not isinstance(value, int) or value < 1):
             raise TimingError(f"{name} is {value!r}, but must be a whole number of at least 1")
-        if value < 0 or (value == 0 and least is None):
-            raise TimingError(f"{name} is {value:g}, but must be {'at least' if least == 0 else 'more than'} 0")
+        if name in _MAY_BE_ZERO and value < 0:
+            raise TimingError(f"{name} is {value:g}, but must be at least 0")
+        if name not in _MAY_BE_ZERO and value <= 0:
+            raise TimingError(f"{name} is {value:g}, but must be more than 0")
         if name == "drift" and value >= 0.1:  # noqa: PLR2004 - a clock that wrong is broken
             raise TimingError(f"drift is {value:g}: a clock that runs wrong by a tenth cannot be used")
 
@@ -315,7 +316,9 @@ class Timing:
 
     def feed_interval_s(self, timeout_s: float) -> float:
         """Return the time between two feedings with this timeout. The long one must outlast a pause after that time."""
-        return min(timeout_s / 4, (timeout_s - self.pause_s) / 2 if timeout_s == self.long_hardware_s else math.inf)
+        if timeout_s == self.long_hardware_s:
+            return min(timeout_s / 4, (timeout_s - self.pause_s) / 2)
+        return timeout_s / 4
 
     def failback_wait_s(self, failures: int) -> float:
         """How long a node must be online after this many failures before services return to it."""
@@ -332,7 +335,7 @@ class Timing:
         return CHECKS_PER_SEARCH * self.monitor_s
 
     def is_safe(self) -> bool:
-        """The safety inequality."""
+        """Whether the safety inequality holds."""
         return bool(REQUIREMENTS[SAFETY_INEQUALITY](self))
 
     def min_lock_ttl_s(self) -> float:
@@ -413,7 +416,8 @@ class CallTimeout:
         if not is_answered:
             self._unanswered_s = ended_s - began_s
             return
-        took_s, self._unanswered_s = max(ended_s - began_s, self._unanswered_s), 0.0
+        took_s = max(ended_s - began_s, self._unanswered_s)
+        self._unanswered_s = 0.0
         if HEADROOM * took_s > self.shortest_s:
             self._slow_calls = (*self._find_recent(ended_s), (ended_s, took_s))
 

@@ -69,7 +69,7 @@ _TITLE = re.compile(r"task UPID:(?:[^:]*:){4}([^:]*):([^:]*):")
 _OPERATIONS = {"vzdump": "backup", "qmigrate": "migration", "vzmigrate": "migration", "move_volume": "move"}
 
 
-class Task(NamedTuple):
+class GuestTask(NamedTuple):
     """A running task, and what it does: ``backup``, ``start``, ``rollback``, ..."""
 
     operation: str
@@ -83,7 +83,7 @@ def name_operation(task_type: str) -> str:
     return task_type[2:] if task_type.startswith(("qm", "vz")) else ""
 
 
-def find_tasks(number: str) -> list[Task]:
+def find_tasks(number: str) -> list[GuestTask]:
     """Return the tasks on this node that work on the guest. Raises OSError."""
     logs = {f"{BACKUP_LOG_DIR}/{kind}-{number}.log" for kind in ("qemu", "lxc")}
     tasks = []
@@ -95,11 +95,11 @@ def find_tasks(number: str) -> list[Task]:
             else:
                 is_about_guest = title[2] == number
             if is_about_guest:
-                tasks.append(Task(operation, process))
+                tasks.append(GuestTask(operation, process))
     return tasks
 
 
-def signal_tasks(tasks: Collection[Task], number: signal.Signals) -> None:
+def signal_tasks(tasks: Collection[GuestTask], number: signal.Signals) -> None:
     """Signal the tasks. After SIGTERM a task cleans up; SIGKILL goes to its commands, too. Raises OSError."""
     pids = {task.process.pid for task in tasks}
     if not pids:
@@ -109,7 +109,7 @@ def signal_tasks(tasks: Collection[Task], number: signal.Signals) -> None:
             send_signal(process, number)
 
 
-def wait_for_tasks(tasks: Collection[Task], within_s: float) -> bool:
+def wait_for_tasks(tasks: Collection[GuestTask], within_s: float) -> bool:
     """Return whether the tasks have ended in time."""
     return wait_until(lambda: not any(is_alive(task.process) for task in tasks), within_s, TASK_POLL_INTERVAL_S)
 
@@ -487,7 +487,7 @@ def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
     return result
 
 
-def _find_tasks(sid: str) -> list[Task]:
+def _find_tasks(sid: str) -> list[GuestTask]:
     with as_service_error(sid):
         return find_tasks(_guest_id(sid))
 

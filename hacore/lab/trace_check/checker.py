@@ -18,7 +18,7 @@ from hacore.trace.reader import MergedTrace, TraceError, TraceProblem, Traces, m
 
 
 @dataclass(frozen=True, slots=True)
-class CheckResult:
+class TraceCheckResult:
     """The result of a check."""
 
     problems: tuple[TraceProblem, ...]
@@ -31,17 +31,17 @@ class CheckResult:
     """Process runs whose beginning was deleted by rotation. They are checked from their second row on."""
 
 
-def check(paths: Iterable[Path]) -> CheckResult:
+def check(paths: Iterable[Path]) -> TraceCheckResult:
     """Read, merge and check traces. Raises TraceError if there are none, or if they were written with other tables."""
     traces = read_traces(paths)
     require_same_tables(traces)
     return check_merged(traces, merge_traces(traces))
 
 
-def check_merged(traces: Traces, order: MergedTrace) -> CheckResult:
+def check_merged(traces: Traces, order: MergedTrace) -> TraceCheckResult:
     """Check traces that are already read and merged."""
     lines = [line for run in traces.process_runs for line in run.lines]
-    return CheckResult(
+    return TraceCheckResult(
         problems=tuple(_find_problems(traces, order)),
         nodes=len(traces.nodes),
         process_runs=sum(1 for _ in traces.process_runs),

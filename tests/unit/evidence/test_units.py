@@ -10,8 +10,8 @@ from hacore.evidence.observations import (
     PendingStart,
     TopProcess,
     Unit,
-    UnitHistory,
     UnitLinks,
+    UnitMemory,
     Units,
     Unmonitored,
 )
@@ -22,9 +22,9 @@ from hacore.evidence.units import (
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
-    update_history,
+    update_memory,
 )
-from hacore.evidence.verdicts import Finding, judge
+from hacore.evidence.verdicts import Judgement, judge
 
 LINKS = {
     "db.service": UnitLinks(
@@ -44,19 +44,19 @@ SCRIPT = Unit("it.service", "active", type="forking", remains_after_exit=True, i
 FAILED_STOP = FailedCommand("ExecStop", "/bin/stop", "1", was_killed=False)
 
 
-def find(*units: Unit) -> Finding:
+def find(*units: Unit) -> Judgement:
     return judge("unit:it", [Units(units)])
 
 
 def with_processes(unit: Unit, *, leaders: tuple[int, ...] = (), others: tuple[int, ...] = ()) -> Unit:
     """Return the unit at its next probe, when it has only these processes, all without a parent in the unit."""
     top = tuple(TopProcess(pid, pid in leaders) for pid in (*leaders, *others))
-    return replace(unit, history=update_history(unit), pids=frozenset({*leaders, *others}), top_processes=top)
+    return replace(unit, memory=update_memory(unit), pids=frozenset({*leaders, *others}), top_processes=top)
 
 
 def after_failed_stop(unit: Unit, command: FailedCommand = FAILED_STOP) -> Unit:
-    history = record_stop_request(unit)
-    return replace(unit, state="failed", pids=frozenset(), history=history, failed_stop_commands=(command,))
+    memory = record_stop_request(unit)
+    return replace(unit, state="failed", pids=frozenset(), memory=memory, failed_stop_commands=(command,))
 
 
 def test_parts_exclude_clients_timers_and_units_that_are_only_wanted() -> None:
@@ -161,16 +161,14 @@ def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed(
 )
 def test_stop_command_may_give_up_on_a_slow_daemon(kind: str, waited_s: float, setting: str, state: str) -> None:
     unit = with_processes(replace(SCRIPT, type=kind), leaders=(7,))
-    unit = replace(
-        unit, state="deactivating", sub_state="stop", state_age_s=waited_s, history=record_stop_request(unit)
-    )
-    unit = replace(unit, history=record_stop_progress(unit))
+    unit = replace(unit, state="deactivating", sub_state="stop", state_age_s=waited_s, memory=record_stop_request(unit))
+    unit = replace(unit, memory=record_stop_progress(unit))
     assert find(after_failed_stop(unit, FAILED_STOP._replace(setting=setting))).state == state
 
 
 def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
     failed = after_failed_stop(SCRIPT)
-    reloaded = replace(failed, history=record_stop_failure(failed), failed_stop_commands=())
+    reloaded = replace(failed, memory=record_stop_failure(failed), failed_stop_commands=())
     assert "systemctl reset-failed it.service" in find(reloaded).explain()
     assert not find(reloaded).is_present
     assert find(replace(reloaded, state="inactive")).state == "stopped"
@@ -178,7 +176,7 @@ def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
 
 def test_daemon_that_was_told_to_stop_may_finish() -> None:
     daemon = with_processes(SCRIPT, leaders=(7,))
-    exiting = replace(daemon, state="inactive", history=record_stop_request(daemon))
+    exiting = replace(daemon, state="inactive", memory=record_stop_request(daemon))
     assert not is_abandoned(exiting)
     assert is_abandoned(replace(exiting, pids=frozenset({8})))
     assert is_abandoned(replace(exiting, has_stop_command=False))
@@ -193,5 +191,5 @@ def test_background_job_does_not_replace_a_daemon_that_has_outlived_its_reload()
 @pytest.mark.parametrize(("sub_state", "state"), [("exited", "running"), ("running", "broken")])
 def test_helper_whose_script_has_succeeded_has_not_lost_its_main_process(sub_state: str, state: str) -> None:
     named = replace(INSTANCE, links=UnitLinks(pulls_in=("helper.service",)))
-    helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, history=UnitHistory(main_pids=(9,)))
+    helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, memory=UnitMemory(main_pids=(9,)))
     assert find(named, helper).state == state

@@ -193,7 +193,7 @@ def test_pause_fits_between_two_feedings_and_into_the_lease(settings: dict[str, 
     assert Timing.from_settings(timing.settings()) == timing
 
 
-def test_record_of_a_version_without_heartbeat_s_keeps_its_timing() -> None:
+def test_given_timeouts_keep_the_heartbeat_at_one_round() -> None:
     given = {"outage_s": 8, "pause_s": 3, "round_s": 0.5, "call_timeout_s": 0.2, "hardware_s": 4, "election_s": 2.45}
     derived = {"watchdog_s": 11.93, "lock_ttl_s": 20.46, "offline_s": 2.45, "offline_delay_s": 10.95}
     timing = Timing.from_settings(given | derived)

@@ -57,7 +57,7 @@ from hacore.evidence.units import (
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
-    update_history,
+    update_memory,
 )
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
@@ -135,7 +135,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts, and once they are down, their side effects."""
         reader = self._open(sid, config)
-        units = reader.remember(reader.read(), update_history)
+        units = reader.remember(reader.read(), update_memory)
         if not all(map(is_down, units)):
             return [Units(units)]
         return [Units(units), *self._footprint(reader).list_leftovers()]
@@ -199,7 +199,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
         if failed:
             systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
         self._start_unit(reader, units)
-        units = reader.remember(reader.read(), update_history)
+        units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(units):
             raise ServiceError(f"{sid}: {failure}")
         self._hold(sid, units)  # only now, because systemd forgets the order of a unit that is down
@@ -372,7 +372,7 @@ def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint
     units = reader.remember(units, record_stop_failure)
     if not all(map(is_down, units)) or any(map(explain_failed_stop, units)):
         return [Units(units)]
-    was_orderly = now_s() < until_s and not any(unit.result == "timeout" or unit.history.was_slow for unit in units)
+    was_orderly = now_s() < until_s and not any(unit.result == "timeout" or unit.memory.was_slow for unit in units)
     return [Units(units), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
 

@@ -18,7 +18,7 @@ from hacore.drivers.services.service_processes import service_file
 from hacore.drivers.services.starters import read_head
 from hacore.drivers.services.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.drivers.services.unit import unit_hold
-from hacore.evidence.observations import FailedCommand, TopProcess, Unit, UnitHistory, UnitLinks
+from hacore.evidence.observations import FailedCommand, TopProcess, Unit, UnitLinks, UnitMemory
 from hacore.evidence.units import STOPPED_STATES, StartLinks, is_service, list_own_parts, list_parts, list_relevant
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
@@ -55,7 +55,7 @@ _last_parts: dict[str, list[str]] = {}
 
 class _Record(msgspec.Struct):
     boot: str
-    histories: dict[str, UnitHistory]
+    memories: dict[str, UnitMemory]
 
 
 class UnitReader:
@@ -68,7 +68,7 @@ class UnitReader:
         self.sid, self.name, self._path = sid, name, service_file(home, sid, ".units")
         self.properties: dict[str, UnitProperties] = {}
         """By unit, as of the last reading. The named unit is the first."""
-        self._histories = _read_histories(self._path)
+        self._memories = _read_memories(self._path)
 
     @property
     def named(self) -> UnitProperties:
@@ -93,21 +93,21 @@ class UnitReader:
         self.properties = {name: shown[name] for name in (*parts, *earlier)}
         root = find_root()
         return [
-            _parse_unit(properties, root, self._histories.get(name, UnitHistory()))
+            _parse_unit(properties, root, self._memories.get(name, UnitMemory()))
             for name, properties in self.properties.items()
         ]
 
-    def remember(self, units: Sequence[Unit], update: Callable[[Unit], UnitHistory]) -> list[Unit]:
-        """Record the new history of each service unit, and return the units with it."""
-        units = [replace(unit, history=update(unit)) if is_service(unit.name) else unit for unit in units]
+    def remember(self, units: Sequence[Unit], update: Callable[[Unit], UnitMemory]) -> list[Unit]:
+        """Record the new memory of each service unit, and return the units with it."""
+        units = [replace(unit, memory=update(unit)) if is_service(unit.name) else unit for unit in units]
         changed = {
-            unit.name: unit.history for unit in units if unit.history != self._histories.get(unit.name, UnitHistory())
+            unit.name: unit.memory for unit in units if unit.memory != self._memories.get(unit.name, UnitMemory())
         }
         if changed:
-            self._histories |= changed
+            self._memories |= changed
             with suppress(OSError):  # a full disk must not prevent a probe or a stop
                 make_private_directory(self._path.parent)
-                replace_private(self._path, msgspec.json.encode(_Record(boot_id(), self._histories)))
+                replace_private(self._path, msgspec.json.encode(_Record(boot_id(), self._memories)))
         return units
 
     def _show(self, names: Collection[str]) -> dict[str, UnitProperties]:
@@ -179,7 +179,7 @@ def _parse_links(properties: UnitProperties) -> UnitLinks:
     )
 
 
-def _parse_unit(properties: UnitProperties, root: Path | None, history: UnitHistory) -> Unit:
+def _parse_unit(properties: UnitProperties, root: Path | None, memory: UnitMemory) -> Unit:
     pids, has_main = list_pids(properties, root), properties["ExitType"] != "cgroup"
     main_pid = int(properties["MainPID"] or 0) if has_main else 0
     has_unmet_condition = properties["ConditionResult"] == "no" and properties["ConditionTimestampMonotonic"] != "0"
@@ -207,7 +207,7 @@ def _parse_unit(properties: UnitProperties, root: Path | None, history: UnitHist
             for key in _STOP_COMMANDS
             for program, code, status in _FAILED_COMMAND.findall(properties[key])
         ),
-        history=history,
+        memory=memory,
     )
 
 
@@ -243,12 +243,12 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
     )
 
 
-def _read_histories(path: Path) -> dict[str, UnitHistory]:
-    """Return the histories of this boot."""
+def _read_memories(path: Path) -> dict[str, UnitMemory]:
+    """Return the memories of this boot."""
     try:
         record = msgspec.json.decode(path.read_bytes(), type=_Record)
     except (FileNotFoundError, NotADirectoryError):
         return {}
     except msgspec.DecodeError as problem:
         raise OSError(f"cannot read {path}: {problem}; delete it") from problem
-    return record.histories if record.boot == boot_id() else {}
+    return record.memories if record.boot == boot_id() else {}
