@@ -34,7 +34,7 @@ from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, Settings, dump
 from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS
 from hacore.lab.pve.pve_tables import pve_timing
-from hacore.lab.sim.cluster_state import list_members, name_part
+from hacore.lab.sim.cluster_state import list_parts, name_part
 from hacore.lab.sim.faults.fault_injection import assign_round_robin
 from hacore.lab.sim.node_state import Node
 from hacore.lab.sim.operators import Operator
@@ -119,7 +119,7 @@ def hang_service(target: Target, *, recurs: bool = False) -> None:
     sim, sid, operator = target.sim, target.services[0], Operator(target.sim)
     if sim.timing is not TIMINGS["pve"]:
         operator.configure(sid, msgspec.structs.replace(operator.resources[sid], health={"tcp": "localhost:80"}))
-    parts = {(target.node.name, name_part(sid, member)) for member in list_members(sid)}
+    parts = {(target.node.name, name_part(sid, member)) for member in list_parts(sid)}
     sim.schedule(HANG_AFTER_S, lambda: (sim.services.never_healthy if recurs else sim.services.hung).update(parts))
 
 

@@ -40,14 +40,14 @@ def _list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
 
 def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
     """Return the disks of each guest whose file can be read, by the id of the service or member."""
-    from hacore.drivers.services import ServiceError, list_members
+    from hacore.drivers.services import ServiceError, list_parts
     from hacore.drivers.services.libvirt import read_disks
 
     disks = {}
     for sid, resource in resources.items():
         members = []
         with suppress(ServiceError):
-            members = list_members(sid, resource.config)
+            members = list_parts(sid, resource.config)
         for member in members:
             if member.sid.startswith("libvirt:"):
                 with suppress(ServiceError):

@@ -10,7 +10,7 @@ from hacore.api.arguments import get_configured
 from hacore.api.store_access import connect_store, has_cluster, read
 from hacore.config.machine import load_config, state_path
 from hacore.documents.schema import Resource, resources_of
-from hacore.drivers.services import list_members
+from hacore.drivers.services import list_parts
 from hacore.drivers.services.registry import find_type
 from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
@@ -31,7 +31,7 @@ def find_log_commands(
         warn(f"{sid} is on {resource.node}; for its current output, run `{there}`")
     homes = [state_path(directory, own_node)] if own_node else sorted(directory.glob("nodes/*"))
     journal = ["journalctl", "--no-pager", f"--lines={lines}", *["--follow"] * follow]
-    configs = dict(list_members(sid, resource.config)) if resource else {check_sid(sid): {}}
+    configs = dict(list_parts(sid, resource.config)) if resource else {check_sid(sid): {}}
     outputs = {
         member: [_find_output(member, config, home, own_node) for home in homes or [directory]]
         for member, config in configs.items()

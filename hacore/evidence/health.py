@@ -2,11 +2,11 @@
 
 The LRM's host runs the checks, each at its own interval, and no worker waits for one. The tables need no rows for them:
 
-1. A check begins, with its start period, when a probe finds its service or member running. It ends with the next stop,
+1. A check begins, with its start period, when a probe finds its service or part running. It ends with the next stop,
    when the record leaves the state ``started``, and when a probe finds the service locked, as for a backup.
 2. A probe observes an unhealthy service as broken, so the worker stops it like one that has crashed.
-3. The start of a group ends after a member that has a check. Until that member is healthy, a probe observes the group
-   as running; then as repairable, so the worker starts the next members.
+3. The start of a group ends after a part that has a check. Until that part is healthy, a probe observes the group
+   as running; then as repairable, so the worker starts the next parts.
 4. The LRM publishes the health together with the outcome. The master takes a start as answered only when the service is
    ready. So a service that never becomes healthy keeps its failed nodes, like one that cannot be started.
 """
@@ -33,7 +33,7 @@ from hacore.protocol.requests import WHOLE, Health, Job, Observation
 
 
 class Monitor:
-    """The check of a service, or of the member ``part`` of a group."""
+    """The check of a service, or of one part of a group."""
 
     def __init__(self, sid: str, part: str, counter: CheckCounter) -> None:
         self.sid, self.part, self.counter = sid, part, counter
@@ -51,15 +51,15 @@ class Monitor:
 
 
 def find_check(job: Job, part: str) -> Check | None:
-    """Return the job's check for a member or WHOLE, if it has a valid one."""
+    """Return the job's check for a part or WHOLE, if it has a valid one."""
     with suppress(InvalidInputError, KeyError):
         return parse_check(job.checks[_name(part)], part)
     return None
 
 
-def find_last_to_start(job: Job, members: Sequence[str]) -> str:
-    """Return the first of these members for whose health the others must wait; "" if there is none."""
-    return next((member for member in members if find_check(job, member)), "")
+def find_last_to_start(job: Job, parts: Sequence[str]) -> str:
+    """Return the first of these parts for whose health the others must wait; "" if there is none."""
+    return next((part for part in parts if find_check(job, part)), "")
 
 
 def _name(part: str) -> str:
@@ -80,7 +80,7 @@ class HealthTracker:
         """By service and part: the states as of the last probe. Parts that run without a check are left out."""
 
     def assess(
-        self, job: Job, members: Sequence[str], found: Observation, now_s: float, processless: Collection[str] = ()
+        self, job: Job, parts: Sequence[str], found: Observation, now_s: float, processless: Collection[str] = ()
     ) -> Observation:
         """Return what a driver has found as the checks judge it, and begin the checks of the parts that run.
 
@@ -89,14 +89,14 @@ class HealthTracker:
         if found.state == "stopped" or found.busy:
             self.forget(job.sid)
             return found
-        running = [*members, WHOLE]
+        running = [*parts, WHOLE]
         if found.state == "broken":
-            running = [part for part in members if part in found.running_members]
+            running = [part for part in parts if part in found.running_members]
         checked = []
         if job.state in {"started", "watch"}:
             checked = [part for part in running if _name(part) in job.checks]
         not_running = Health("waiting" if found.next_member else "stopped")
-        states = {part: not_running for part in members if part not in running}
+        states = {part: not_running for part in parts if part not in running}
         if WHOLE not in checked:
             states |= {part: Health(UNMONITORED) for part in processless if part in running}
         invalid = Health(UNKNOWN, "its settings are invalid")
@@ -104,7 +104,7 @@ class HealthTracker:
         self._found[job.sid] = states
         self._cancel_changed(job)
         # Before new checks begin: if one passed at once, the start of a group would seem to have failed.
-        judged = _judge(found, members, self.report(job.sid))
+        judged = _judge(found, parts, self.report(job.sid))
         for part in checked:
             if part not in self.monitors.get(job.sid, ()) and (check := find_check(job, part)):
                 monitor = Monitor(job.sid, part, CheckCounter(check, now_s))
@@ -117,10 +117,10 @@ class HealthTracker:
         monitors = self.monitors.get(sid, {}).copy()
         return self._found.get(sid, {}) | {part: monitor.health for part, monitor in monitors.items()}
 
-    def has_waited(self, job: Job, members: Sequence[str], position: int) -> bool:
-        """Whether a member that was not started has waited for the one before it, whose check may have been removed."""
-        was_waiting = self.report(job.sid).get(members[position]) == Health("waiting")
-        return position > 0 and (was_waiting or find_check(job, members[position - 1]) is not None)
+    def has_waited(self, job: Job, parts: Sequence[str], position: int) -> bool:
+        """Whether a part that was not started has waited for the one before it, whose check may have been removed."""
+        was_waiting = self.report(job.sid).get(parts[position]) == Health("waiting")
+        return position > 0 and (was_waiting or find_check(job, parts[position - 1]) is not None)
 
     def is_unhealthy(self, job: Job) -> bool:
         self._cancel_changed(job)
@@ -151,16 +151,16 @@ class HealthTracker:
             monitor.cancel()
 
 
-def _judge(found: Observation, members: Sequence[str], health: Mapping[str, Health]) -> Observation:
+def _judge(found: Observation, parts: Sequence[str], health: Mapping[str, Health]) -> Observation:
     states = {part: it.state for part, it in health.items()}
-    for position, member in enumerate(members):
-        if member == found.next_member:
-            return Observation("running") if states.get(members[position - 1]) == STARTING else found
-        if member == found.failed_member:
+    for position, part in enumerate(parts):
+        if part == found.next_member:
+            return Observation("running") if states.get(parts[position - 1]) == STARTING else found
+        if part == found.failed_member:
             return found
-        if states.get(member) == UNHEALTHY:  # a group that has failed as a whole may have lost its first member
-            is_repairable = position > 0 and (found.state == "running" or members[0] in found.running_members)
-            return replace(found, state="broken", failed_member=member, next_member="", is_repairable=is_repairable)
+        if states.get(part) == UNHEALTHY:  # a group that has failed as a whole may have lost its first part
+            is_repairable = position > 0 and (found.state == "running" or parts[0] in found.running_members)
+            return replace(found, state="broken", failed_member=part, next_member="", is_repairable=is_repairable)
     return Observation("broken") if states.get(WHOLE) == UNHEALTHY else found
 
 

@@ -85,13 +85,13 @@ class Context(NamedTuple):
     was_started: bool = True
     """Whether the service may have been started since the node booted, and was not stopped since."""
     lacks_prerequisites: bool = False
-    """Whether an earlier member of its group is stopped, such as the disk with its configuration."""
+    """Whether an earlier part of its group is stopped, such as the disk with its configuration."""
     was_just_stopped: bool = False
     """Whether the current operation has stopped the service, and has verified its end."""
 
 
 class Judgement(NamedTuple):
-    """Both verdicts about a service or a member of a group, from the same observations."""
+    """Both verdicts about a service or a part of a group, from the same observations."""
 
     sid: str
     works: Verdict
@@ -206,36 +206,36 @@ def _is_clear(kernel: Observations) -> bool:
 
 
 class GroupJudgement(NamedTuple):
-    """The verdicts about all members of a service, in start order. A service that is no group is its only member."""
+    """The verdicts about all parts of a service, in start order. A service that is no group is its only part."""
 
-    members: Sequence[Judgement]
+    parts: Sequence[Judgement]
     position: int
-    """The index of the member that decides the state."""
+    """The index of the part that decides the state."""
     running: tuple[str, ...]
 
     @property
     def decisive(self) -> Judgement:
-        return self.members[self.position]
+        return self.parts[self.position]
 
     @property
     def state(self) -> State:
-        """The state of the whole: running if all its members are, and stopped if all have ended."""
+        """The state of the whole: running if all its parts are, and stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
     def list_processless(self) -> list[str]:
-        """Return the members that run without any process."""
-        return [member.sid for member in self.members if Unmonitored() in member.observations]
+        """Return the parts that run without any process."""
+        return [part.sid for part in self.parts if Unmonitored() in part.observations]
 
     def list_main_pids(self) -> list[int]:
         """Return the processes whose exit makes the next probe due at once."""
-        observations = (it for member in self.members for it in member.observations)
+        observations = (it for part in self.parts for it in part.observations)
         return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
 
 
-def judge_group(members: Sequence[Judgement]) -> GroupJudgement:
-    """Return the state of a service from those of its members, of which it has at least one."""
-    states = [member.state for member in members]
-    running = tuple(member.sid for member, state in zip(members, states, strict=True) if state == "running")
+def judge_group(parts: Sequence[Judgement]) -> GroupJudgement:
+    """Return the state of a service from those of its parts, of which it has at least one."""
+    states = [part.state for part in parts]
+    running = tuple(part.sid for part, state in zip(parts, states, strict=True) if state == "running")
     expected = "running" if running else "stopped"
     position = next((number for number, state in enumerate(states) if state != expected), 0)
-    return GroupJudgement(members, position, running)
+    return GroupJudgement(parts, position, running)

@@ -23,8 +23,8 @@ from hacore.protocol.requests import JSON, Busy, EmitEvent
 Config = Mapping[str, JSON]
 
 
-class Member(NamedTuple):
-    """A member of a group, or a service that is no group."""
+class Part(NamedTuple):
+    """A part of a group, or a service that is no group."""
 
     sid: str
     config: Config
@@ -43,7 +43,7 @@ def get_duration_s(config: Config, key: str, default_s: float) -> float:
 
 def split_config(config: Config) -> tuple[dict[str, JSON], dict[str, JSON]]:
     """Return the settings that take effect when a service starts, and those that take effect at once: its timeouts."""
-    if "members" in config:  # a group has a section per member
+    if "members" in config:  # a group has a section per part
         sections = {key: split_config(value) for key, value in config.items() if isinstance(value, Mapping)}
         at_start = {key: value for key, value in config.items() if key not in sections}
         at_start |= {key: settings for key, (settings, _) in sections.items() if settings}
@@ -158,9 +158,9 @@ class ServiceType(ABC):
     exclusive uses, too."""
 
     @staticmethod
-    def list_members(sid: str, config: Config) -> list[Member]:
+    def list_parts(sid: str, config: Config) -> list[Part]:
         """Return the services that this one consists of, in start order."""
-        return [Member(sid, config)]
+        return [Part(sid, config)]
 
     @staticmethod
     @abstractmethod

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 
 from hacore.evidence.observations import Observations
-from hacore.operations.driver import Config, Member, ServiceDriver
+from hacore.operations.driver import Config, Part, ServiceDriver
 from hacore.protocol.requests import EmitEvent, Job
 
 
 class StartRecords(ABC):
-    """The configuration with which each service of a node was started, and the started members of its groups.
+    """The configuration with which each service of a node was started, and the started parts of its groups.
 
     Services must be probed, stopped and moved with the configuration with which they were started. An OCF agent that
     gets another address or data directory reports that nothing runs, while the old instance does. So the record is
@@ -47,16 +47,16 @@ class StartRecords(ABC):
         """Return the services that have a record, which may be one of an earlier boot."""
 
     @abstractmethod
-    def is_member_started(self, member: Member) -> bool:
-        """Whether the member was started or found in this boot, and was not stopped since; True in doubt."""
+    def is_part_started(self, part: Part) -> bool:
+        """Whether the part was started or found in this boot, and was not stopped since; True in doubt."""
 
     @abstractmethod
-    def write_member(self, member: Member) -> None:
-        """Record the start of a member. Raises :class:`ServiceError`."""
+    def write_part(self, part: Part) -> None:
+        """Record the start of a part. Raises :class:`ServiceError`."""
 
     @abstractmethod
-    def remove_member(self, member: Member) -> None:
-        """Record the end of a member."""
+    def remove_part(self, part: Part) -> None:
+        """Record the end of a part."""
 
 
 class ServiceHost(ABC):
@@ -65,8 +65,8 @@ class ServiceHost(ABC):
     started: StartRecords
 
     @abstractmethod
-    def list_members(self, sid: str, config: Config) -> list[Member]:
-        """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        """Return the parts of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
 
     @abstractmethod
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
@@ -85,8 +85,8 @@ class ServiceHost(ABC):
         """
 
     @abstractmethod
-    def require_current(self, members: Iterable[Member]) -> None:
-        """Raise :class:`StartRefusedError` if members must not start here, because their data may be outdated."""
+    def require_current(self, parts: Iterable[Part]) -> None:
+        """Raise :class:`StartRefusedError` if parts must not start here, because their data may be outdated."""
 
     @abstractmethod
     def read_clock_s(self) -> float:

@@ -156,24 +156,24 @@ class JobOperations:
         if found.running and (found.state == "broken" or decisive.is_silent):
             observation = Observation("broken", decisive.sid, found.position > 0, running_members=found.running)
             service = self._open(config)
-            was_tried = self._host.started.is_member_started(service.members[found.position])
-            if not was_tried and self._health.has_waited(job, service.member_ids, found.position):
+            was_tried = self._host.started.is_part_started(service.parts[found.position])
+            if not was_tried and self._health.has_waited(job, service.part_ids, found.position):
                 return replace(observation, failed_member="", next_member=decisive.sid)
         self._host.report_problem(self._sid, problem)
         return observation
 
     def _assess(self, job: Job, config: Config, found: Observation) -> Observation:
         """Add the results of the health checks."""
-        members = []
+        parts = []
         with suppress(ServiceError):  # a service whose configuration has become invalid must still be stopped
-            members = self._open(config).member_ids
-        judged = self._health.assess(job, members, found, self._host.read_clock_s(), self._processless)
+            parts = self._open(config).part_ids
+        judged = self._health.assess(job, parts, found, self._host.read_clock_s(), self._processless)
         for part, health in self._health.report(self._sid).items():
             if health.state == UNHEALTHY and judged.state == "broken":
                 subject = self._sid if part == WHOLE else part
                 problem = ServiceError(f"{subject}: health check failed: {health.reason}")
                 self._host.report_problem(self._sid, problem)
-        # After a change, a former member may belong to another service.
+        # After a change, a former part may belong to another service.
         return judged if self._is_current(config) else replace(judged, is_repairable=False)
 
     def _adopt(self, config: Config, found: GroupJudgement) -> None:
@@ -199,7 +199,7 @@ class JobOperations:
             return
         try:
             service = self._open(request.config)
-            service.start(find_last_to_start(self._job, service.member_ids))
+            service.start(find_last_to_start(self._job, service.part_ids))
         except ServiceError as problem:
             self._host.report_problem(self._sid, problem)
             if isinstance(problem, NotInstalledError | StartRefusedError):
@@ -207,19 +207,19 @@ class JobOperations:
 
     def _prepare_start(self, config: Config) -> None:
         service = self._open(config)
-        self._host.require_current(service.members)
+        self._host.require_current(service.parts)
         service.take_over(self._job.released_by)
 
-    def restart_members(self, request: RestartMembers) -> None:
-        """Stop a member of a group and those after it, and start them again if these stops succeed."""
+    def restart_parts(self, request: RestartMembers) -> None:
+        """Stop a part of a group and those after it, and start them again if these stops succeed."""
 
         def restart() -> None:
             service = self._open(request.config)
-            position = service.member_ids.index(request.member)
-            affected = service.member_ids[position:]
-            self._host.require_current(service.members[position:])
+            position = service.part_ids.index(request.member)
+            affected = service.part_ids[position:]
+            self._host.require_current(service.parts[position:])
             self._health.prepare_stop(self._sid, (*affected, WHOLE))
-            service.restart_members(request.member, find_last_to_start(self._job, affected))
+            service.restart_parts(request.member, find_last_to_start(self._job, affected))
             self._health.forget(self._sid, (*affected, WHOLE))
 
         self._has_stopped = False
@@ -233,7 +233,7 @@ class JobOperations:
             ports = self._host.list_server_ports()
             with self._explain_outdated(config):
                 service = self._open(config)
-                service.add_running_members(request.config)
+                service.add_running_parts(request.config)
                 service.stop(request.timeout_s)
             # The instance of a changed configuration may have been started by hand.
             if request.config not in ({}, config) and self._is_found(request.config):
@@ -257,11 +257,11 @@ class JobOperations:
         """End the operation that has locked the service, or remove its lock. Returns whether that succeeded."""
 
         def unlock() -> None:
-            for driver, member in self._open(request.config).select(Lockable):
+            for driver, part in self._open(request.config).select(Lockable):
                 if isinstance(request, RemoveLock):
-                    driver.remove_lock(*member)
+                    driver.remove_lock(*part)
                 else:
-                    driver.abort_operation(*member)
+                    driver.abort_operation(*part)
 
         return self._try(unlock)
 

@@ -1,11 +1,13 @@
-"""A service on one node, as a list of members. A service that is no group is its own only member.
+"""A service on one node, as a list of parts. A service that is no group is its own only part.
 
-Members start in order, and stop in reverse order. To the protocol a group is one service. The proof requires that "not
-running" is true, so a group has ended only if all its members have.
+The setting ``members`` lists the parts of a group, so events, traces and messages call them members.
 
-The agent of a member often cannot work without the members before it, for example because its configuration is on their
-disk. Its errors must not make a stopped group count as failed, and must not be ignored while the member may run. So
-each member has a record from before its start, or its adoption, until a stop of that member succeeds.
+Parts start in order, and stop in reverse order. To the protocol a group is one service. The proof requires that "not
+running" is true, so a group has ended only if all its parts have.
+
+The agent of a part often cannot work without the parts before it, for example because its configuration is on their
+disk. Its errors must not make a stopped group count as failed, and must not be ignored while the part may run. So
+each part has a record from before its start, or its adoption, until a stop of that part succeeds.
 """
 
 from __future__ import annotations
@@ -24,9 +26,9 @@ from hacore.operations.driver import (
     Coupled,
     Inspectable,
     Lockable,
-    Member,
     Migratable,
     NotInstalledError,
+    Part,
     Registered,
     SelfChecking,
     ServiceDriver,
@@ -44,16 +46,16 @@ from hacore.protocol.requests import WHOLE, Busy, EmitEvent, Job, Migrate, Start
 D = TypeVar("D", bound=ServiceDriver)
 
 MAX_START_S = 3600.0
-"""How long a group waits for a member whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
+"""How long a group waits for a part whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
 START_POLL_INTERVAL_S = 0.1
 
 
-def collect(member: Member, observe: Callable[[str, Config], Observations]) -> Observations:
+def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Observations:
     """Return a driver's observations. An error is an observation, too."""
     try:
-        return observe(*member)
+        return observe(*part)
     except (ServiceError, OSError) as problem:
-        text = str(problem).removeprefix(f"{member.sid}: ")
+        text = str(problem).removeprefix(f"{part.sid}: ")
         return [Report("missing", text) if isinstance(problem, NotInstalledError) else Unknown(text)]
 
 
@@ -68,293 +70,293 @@ class Service:
 
     def __init__(self, host: ServiceHost, sid: str, config: Config) -> None:
         self.host, self.sid = host, sid
-        self.members = host.list_members(sid, config)
-        self.is_group = self.members[0].sid != sid
-        self._drivers = {member.sid: host.get_driver(member.sid) for member in self.members}
+        self.parts = host.list_parts(sid, config)
+        self.is_group = self.parts[0].sid != sid
+        self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
 
     @property
-    def member_ids(self) -> list[str]:
-        """The members of a group; none for other services."""
-        return [member.sid for member in self.members] if self.is_group else []
+    def part_ids(self) -> list[str]:
+        """The parts of a group; none for other services."""
+        return [part.sid for part in self.parts] if self.is_group else []
 
-    def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Member]]:
-        """Yield the members whose drivers are instances of the class ``capability``."""
+    def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
+        """Yield the parts whose drivers are instances of the class ``capability``."""
         assert isinstance(capability, type)  # mypy accepts no abstract class for an argument of type[D]
-        for member in self.members:
-            if isinstance(driver := self._drivers[member.sid], capability):
-                yield cast("D", driver), member
+        for part in self.parts:
+            if isinstance(driver := self._drivers[part.sid], capability):
+                yield cast("D", driver), part
 
     # --------------------------------------------------------------------------------------------------- observing
 
     def observe(self, context: Context) -> GroupJudgement:
-        """Return the verdicts about all members. In a group, the record of each member shows whether it was started."""
-        return judge_group(self._observe_members(self.members, context))
+        """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
+        return judge_group(self._observe_parts(self.parts, context))
 
-    def _observe_members(self, members: Sequence[Member], context: Context) -> list[Judgement]:
+    def _observe_parts(self, parts: Sequence[Part], context: Context) -> list[Judgement]:
         judgements = []
-        for member in members:
-            judgements.append(self._observe_member(member, context))
+        for part in parts:
+            judgements.append(self._observe_part(part, context))
             if judgements[-1].state == "stopped":
                 context = context._replace(lacks_prerequisites=True)
         return judgements
 
-    def _observe_member(self, member: Member, context: Context) -> Judgement:
+    def _observe_part(self, part: Part, context: Context) -> Judgement:
         if self.is_group:
-            context = context._replace(was_started=self.host.started.is_member_started(member))
-        return judge(member.sid, collect(member, self._drivers[member.sid].observe), context)
+            context = context._replace(was_started=self.host.started.is_part_started(part))
+        return judge(part.sid, collect(part, self._drivers[part.sid].observe), context)
 
     def adopt(self, found: GroupJudgement) -> None:
-        """Treat the members that run already as started, so that errors of their agents count from now on."""
-        for member in self.members:
-            if self.is_group and member.sid not in found.running:
+        """Treat the parts that run already as started, so that errors of their agents count from now on."""
+        for part in self.parts:
+            if self.is_group and part.sid not in found.running:
                 continue
             if self.is_group:
-                self.host.started.write_member(member)
-            if isinstance(driver := self._drivers[member.sid], Adoptable):
-                driver.adopt(*member)
+                self.host.started.write_part(part)
+            if isinstance(driver := self._drivers[part.sid], Adoptable):
+                driver.adopt(*part)
 
     # ---------------------------------------------------------------------------------------------------- starting
 
     def start(self, last: str = "") -> None:
-        """Start each member when the one before it runs. If one fails, stop them all again.
+        """Start each part when the one before it runs. If one fails, stop them all again.
 
-        No member is started after ``last``, or after one that has brought a health check along.
+        No part is started after ``last``, or after one that has brought a health check along.
         """
         if not self.is_group:
-            self._start_alone(self.members[0])
+            self._start_alone(self.parts[0])
             return
-        for position, member in enumerate(self.members):
+        for position, part in enumerate(self.parts):
             try:
-                self._start_member(member)
-                if self._ends_start(member, last):
+                self._start_part(part)
+                if self._ends_start(part, last):
                     return
             except ServiceError as problem:
                 # An agent that rejects its configuration also fails to stop, which would keep the others running.
-                affected = self.members[:position] if isinstance(problem, StartRefusedError) else self.members
+                affected = self.parts[:position] if isinstance(problem, StartRefusedError) else self.parts
                 with suppress(ServiceError):  # the worker's cleanup tries again
                     for unstopped in self._list_unstopped(affected):
-                        self._stop_member(unstopped, None)
-                raise ServiceError(str(problem)) from problem  # never a refusal: earlier members were started
+                        self._stop_part(unstopped, None)
+                raise ServiceError(str(problem)) from problem  # never a refusal: earlier parts were started
 
-    def restart_members(self, first: str, last: str = "") -> None:
-        """Stop the member ``first`` and those after it, and start them again like :meth:`start`."""
-        affected = self.members[self.member_ids.index(first) :]
-        for member in self._list_unstopped(self.members):
-            if member in affected:
-                self._stop_member(member, None)
-        for member in affected:
-            self._start_member(member)
-            if self._ends_start(member, last):
+    def restart_parts(self, first: str, last: str = "") -> None:
+        """Stop the part ``first`` and those after it, and start them again like :meth:`start`."""
+        affected = self.parts[self.part_ids.index(first) :]
+        for part in self._list_unstopped(self.parts):
+            if part in affected:
+                self._stop_part(part, None)
+        for part in affected:
+            self._start_part(part)
+            if self._ends_start(part, last):
                 return
 
-    def _ends_start(self, member: Member, last: str) -> bool:
-        driver = self._drivers[member.sid]
-        return member.sid == last or (isinstance(driver, SelfChecking) and bool(driver.find_health_check(*member)))
+    def _ends_start(self, part: Part, last: str) -> bool:
+        driver = self._drivers[part.sid]
+        return part.sid == last or (isinstance(driver, SelfChecking) and bool(driver.find_health_check(*part)))
 
-    def _start_alone(self, member: Member) -> None:
-        """Start a service or a member, unless anything else would start it, too."""
-        driver = self._drivers[member.sid]
+    def _start_alone(self, part: Part) -> None:
+        """Start a service or a part, unless anything else would start it, too."""
+        driver = self._drivers[part.sid]
         try:
-            refusal = driver.check_starters(*member).explain(member.sid)
+            refusal = driver.check_starters(*part).explain(part.sid)
         except ServiceError as problem:
             refusal = str(problem)
         if refusal:
             raise StartRefusedError(refusal)
-        with as_service_error(member.sid):
-            driver.start(*member)
+        with as_service_error(part.sid):
+            driver.start(*part)
         # A starter may show only now, such as the restart policy of a container that a program has created.
         with suppress(ServiceError):  # the start has succeeded, even if the second search fails
-            refusal = driver.check_starters(*member).explain(member.sid)
+            refusal = driver.check_starters(*part).explain(part.sid)
         if refusal:
             try:
-                self.stop_alone(member, None)
+                self.stop_alone(part, None)
             except ServiceError as problem:
                 refusal += f"; {problem}"
             raise ServiceError(refusal)
 
-    def _start_member(self, member: Member) -> None:
-        self._emit("member_starting", member)
-        self.host.started.write_member(member)
+    def _start_part(self, part: Part) -> None:
+        self._emit("member_starting", part)
+        self.host.started.write_part(part)
         try:
-            self._start_alone(member)
+            self._start_alone(part)
         except NotInstalledError as problem:
-            self.host.started.remove_member(member)
+            self.host.started.remove_part(part)
             raise ServiceError(str(problem)) from problem
         except StartRefusedError:
-            self.host.started.remove_member(member)
+            self.host.started.remove_part(part)
             raise
-        self._await_start(member)
-        self._emit("member_started", member)
+        self._await_start(part)
+        self._emit("member_started", part)
 
-    def _await_start(self, member: Member) -> None:
+    def _await_start(self, part: Part) -> None:
         until_s = self.host.read_clock_s() + MAX_START_S
-        while (found := self._observe_member(member, Context())).state == "running":
+        while (found := self._observe_part(part, Context())).state == "running":
             if PendingStart() not in found.observations:
                 return
             if self.host.read_clock_s() >= until_s:
-                raise ServiceError(f"{member.sid}: it is still starting after {MAX_START_S:g} s")
+                raise ServiceError(f"{part.sid}: it is still starting after {MAX_START_S:g} s")
             self.host.pause(START_POLL_INTERVAL_S)
         is_gone = found.state == "stopped"
-        raise ServiceError(f"{member.sid}: it is not running after its start" if is_gone else found.explain())
+        raise ServiceError(f"{part.sid}: it is not running after its start" if is_gone else found.explain())
 
     # ---------------------------------------------------------------------------------------------------- stopping
 
     def stop(self, timeout_s: float | None) -> None:
-        """Stop the members in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
+        """Stop the parts in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
 
-        If a member cannot be stopped, the members before it keep running, because it may still use them.
+        If a part cannot be stopped, the parts before it keep running, because it may still use them.
         """
         if not self.is_group:
-            self.stop_alone(self.members[0], timeout_s)
+            self.stop_alone(self.parts[0], timeout_s)
             return
         own_s = {
-            member.sid: get_duration_s(member.config, "stop_timeout_s", self._drivers[member.sid].stop_timeout_s)
-            for member in self.members
+            part.sid: get_duration_s(part.config, "stop_timeout_s", self._drivers[part.sid].stop_timeout_s)
+            for part in self.parts
         }
         total_s = sum(own_s.values())
-        for member in self._list_unstopped(self.members):
-            share = own_s[member.sid] / total_s if total_s else 1 / len(own_s)
-            self._stop_member(member, None if timeout_s is None else timeout_s * share)
+        for part in self._list_unstopped(self.parts):
+            share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
+            self._stop_part(part, None if timeout_s is None else timeout_s * share)
 
     def kill(self) -> None:
-        """Kill the members in reverse order. After an error the watchdog ends the rest."""
-        for member in self._list_unstopped(self.members):
+        """Kill the parts in reverse order. After an error the watchdog ends the rest."""
+        for part in self._list_unstopped(self.parts):
             try:
-                with as_service_error(member.sid):
-                    require_end(member.sid, self._drivers[member.sid].kill(*member))
+                with as_service_error(part.sid):
+                    require_end(part.sid, self._drivers[part.sid].kill(*part))
             except NotInstalledError as problem:
-                if self.is_group:  # callers would take it for "no member can run here"
+                if self.is_group:  # callers would take it for "no part can run here"
                     raise ServiceError(str(problem)) from problem
                 raise
             if self.is_group:
-                self.host.started.remove_member(member)
+                self.host.started.remove_part(part)
 
-    def stop_alone(self, member: Member, timeout_s: float | None) -> None:
-        """Stop one member and verify its end, without regard to records or to the other members."""
-        with as_service_error(member.sid):
-            require_end(member.sid, self._drivers[member.sid].stop(*member, timeout_s))
+    def stop_alone(self, part: Part, timeout_s: float | None) -> None:
+        """Stop one part and verify its end, without regard to records or to the other parts."""
+        with as_service_error(part.sid):
+            require_end(part.sid, self._drivers[part.sid].stop(*part, timeout_s))
 
-    def _stop_member(self, member: Member, timeout_s: float | None) -> None:
-        self._emit("member_stopping", member)
+    def _stop_part(self, part: Part, timeout_s: float | None) -> None:
+        self._emit("member_stopping", part)
         with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
-            if not self.host.started.is_member_started(member):
-                self.host.started.write_member(member)
-        self.stop_alone(member, timeout_s)
-        # The worker probes only after the whole stop, when the disk of this member would be gone already.
-        found = self._observe_member(member, Context(was_just_stopped=True))
+            if not self.host.started.is_part_started(part):
+                self.host.started.write_part(part)
+        self.stop_alone(part, timeout_s)
+        # The worker probes only after the whole stop, when the disk of this part would be gone already.
+        found = self._observe_part(part, Context(was_just_stopped=True))
         if found.state != "stopped":
             is_running = found.state == "running"
-            raise ServiceError(f"{member.sid}: it still runs after its stop" if is_running else found.explain())
-        self.host.started.remove_member(member)
-        self._emit("member_stopped", member)
+            raise ServiceError(f"{part.sid}: it still runs after its stop" if is_running else found.explain())
+        self.host.started.remove_part(part)
+        self._emit("member_stopped", part)
 
-    def _list_unstopped(self, members: Sequence[Member]) -> list[Member]:
-        """Return the members that may run, in stop order."""
-        is_started = self.host.started.is_member_started
-        if not self.is_group or all(map(is_started, members)):
-            return [*reversed(members)]
-        judgements = zip(members, self._observe_members(members, Context()), strict=True)
-        unstopped = [member for member, found in judgements if found.state != "stopped" or is_started(member)]
+    def _list_unstopped(self, parts: Sequence[Part]) -> list[Part]:
+        """Return the parts that may run, in stop order."""
+        is_started = self.host.started.is_part_started
+        if not self.is_group or all(map(is_started, parts)):
+            return [*reversed(parts)]
+        judgements = zip(parts, self._observe_parts(parts, Context()), strict=True)
+        unstopped = [part for part, found in judgements if found.state != "stopped" or is_started(part)]
         return unstopped[::-1]
 
-    def add_running_members(self, current: Config) -> None:
-        """Include the members that the configuration has gained since the start, and that run all the same."""
+    def add_running_parts(self, current: Config) -> None:
+        """Include the parts that the configuration has gained since the start, and that run all the same."""
         with suppress(ServiceError):  # an invalid change must not prevent a stop
             changed = Service(self.host, self.sid, current)
-            if {*changed.member_ids} <= {*self.member_ids}:
+            if {*changed.part_ids} <= {*self.part_ids}:
                 return
             running = changed.observe(Context()).running
             position = 0
-            for member in changed.members:
-                if member.sid in self.member_ids:
-                    position = max(position, self.member_ids.index(member.sid) + 1)
-                elif member.sid in running:  # after the members that precede it now, because it may use them
-                    self.members.insert(position, member)
-                    self._drivers[member.sid] = changed._drivers[member.sid]
+            for part in changed.parts:
+                if part.sid in self.part_ids:
+                    position = max(position, self.part_ids.index(part.sid) + 1)
+                elif part.sid in running:  # after the parts that precede it now, because it may use them
+                    self.parts.insert(position, part)
+                    self._drivers[part.sid] = changed._drivers[part.sid]
                     position += 1
 
-    def _emit(self, event: str, member: Member) -> None:
-        self.host.emit(EmitEvent(event, {"sid": self.sid, "member": member.sid}))
+    def _emit(self, event: str, part: Part) -> None:
+        self.host.emit(EmitEvent(event, {"sid": self.sid, "member": part.sid}))
 
-    # ----------------------------------------------------------------------- questions that are put to all members
+    # ----------------------------------------------------------------------- questions that are put to all parts
 
     def can_continue_elsewhere(self) -> bool:
-        """Whether another daemon or node may complete an interrupted start or migration of any member."""
-        return any(self._drivers[member.sid].can_continue_elsewhere(*member) for member in self.members)
+        """Whether another daemon or node may complete an interrupted start or migration of any part."""
+        return any(self._drivers[part.sid].can_continue_elsewhere(*part) for part in self.parts)
 
     def check_containment(self) -> Containment:
-        """Return the first member that is not contained, if there is one."""
-        for member in self.members:
-            containment = self._drivers[member.sid].check_containment(*member)
+        """Return the first part that is not contained, if there is one."""
+        for part in self.parts:
+            containment = self._drivers[part.sid].check_containment(*part)
             if not self.is_group:
                 return containment
             if not containment.is_contained:
-                return Containment(False, f"{member.sid}: {containment.reason}")
+                return Containment(False, f"{part.sid}: {containment.reason}")
         return Containment(True, "all its members are contained")
 
     def check_starters(self) -> Starters:
-        """Return the searches of all members."""
-        searches = {member.sid: self._drivers[member.sid].check_starters(*member) for member in self.members}
+        """Return the searches of all parts."""
+        searches = {part.sid: self._drivers[part.sid].check_starters(*part) for part in self.parts}
         if not self.is_group:
             return searches[self.sid]
         return replace(
             Starters.join(searches.values()),
-            checked=tuple(f"{place} for {member}" for member, search in searches.items() for place in search.checked),
-            found=tuple(f"{member}: {starter}" for member, search in searches.items() for starter in search.found),
+            checked=tuple(f"{place} for {part}" for part, search in searches.items() for place in search.checked),
+            found=tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found),
         )
 
     def find_coupling(self, other: Service) -> str:
         """Return something that one of the services manages, and that starts or stops with the other; else ""."""
         for first, second in ((self, other), (other, self)):
-            coupled = {use for driver, member in first.select(Coupled) for use in driver.list_coupled_uses(*member)}
+            coupled = {use for driver, part in first.select(Coupled) for use in driver.list_coupled_uses(*part)}
             if shared := (coupled - first._list_uses()) & second._list_uses():
                 return f"{second.sid} manages {min(shared)}, which this node's configuration ties to {first.sid}"
         return ""
 
     def _list_uses(self) -> set[str]:
-        return {use for member in self.members for use in self._drivers[member.sid].list_exclusive_uses(*member)}
+        return {use for part in self.parts for use in self._drivers[part.sid].list_exclusive_uses(*part)}
 
     def list_probed_names(self) -> set[str]:
-        """Return the names by which probes recognize the members."""
-        return {name for member in self.members for name in self._drivers[member.sid].list_probed_names(*member)}
+        """Return the names by which probes recognize the parts."""
+        return {name for part in self.parts for name in self._drivers[part.sid].list_probed_names(*part)}
 
     def find_lock(self, released_by: Collection[str]) -> Busy | None:
-        """Return the first lock of any member."""
-        locks = (driver.find_lock(*member, released_by) for driver, member in self.select(Lockable))
+        """Return the first lock of any part."""
+        locks = (driver.find_lock(*part, released_by) for driver, part in self.select(Lockable))
         return next(filter(None, locks), None)
 
     def find_holder(self, released_by: Collection[str]) -> str:
-        """Return the holder of the first member that has one."""
-        holders = (driver.find_holder(*member, released_by) for driver, member in self.select(Registered))
+        """Return the holder of the first part that has one."""
+        holders = (driver.find_holder(*part, released_by) for driver, part in self.select(Registered))
         return next(filter(None, holders), "")
 
     def take_over(self, released_by: Collection[str]) -> None:
-        """Register all members with this node."""
-        for driver, member in self.select(Registered):
-            driver.take_over(*member, released_by)
+        """Register all parts with this node."""
+        for driver, part in self.select(Registered):
+            driver.take_over(*part, released_by)
 
     def has_local_data(self) -> bool:
-        """Whether any member has data on this node only."""
-        return any(driver.has_local_data(*member) for driver, member in self.select(Migratable))
+        """Whether any part has data on this node only."""
+        return any(driver.has_local_data(*part) for driver, part in self.select(Migratable))
 
     def migrate(self, target: str) -> bool:
         """Migrate the service, and return whether it is on the target now. A group cannot be migrated."""
         driver = self._drivers.get(self.sid)
-        return isinstance(driver, Migratable) and driver.migrate(*self.members[0], target)
+        return isinstance(driver, Migratable) and driver.migrate(*self.parts[0], target)
 
     def find_health_checks(self) -> dict[str, Config]:
-        """Return the checks that running parts have brought along, by the name of a member or WHOLE."""
-        checks = {member.sid: driver.find_health_check(*member) for driver, member in self.select(SelfChecking)}
+        """Return the checks that running parts have brought along, by the name of a part or WHOLE."""
+        checks = {part.sid: driver.find_health_check(*part) for driver, part in self.select(SelfChecking)}
         return {WHOLE if sid == self.sid else sid.partition(":")[2]: check for sid, check in checks.items() if check}
 
     def check_prerequisites(self) -> None:
-        """Raise :class:`ServiceError` if this node lacks something for the start of any member."""
-        for driver, member in self.select(Inspectable):
-            driver.check_prerequisites(*member)
+        """Raise :class:`ServiceError` if this node lacks something for the start of any part."""
+        for driver, part in self.select(Inspectable):
+            driver.check_prerequisites(*part)
 
     def check_recovery(self) -> str:
-        """Return what prevents a recovery of the members without a loss of data; else ""."""
-        return "; ".join(filter(None, (driver.check_recovery(*member) for driver, member in self.select(Inspectable))))
+        """Return what prevents a recovery of the parts without a loss of data; else ""."""
+        return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in self.select(Inspectable))))
 
 
 def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
@@ -398,7 +400,7 @@ def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
     except NotInstalledError:
         if recorded is not None:  # otherwise hacore has not started it here since the node booted
             raise
-    for changed in possible_configs(config, recorded)[1:]:  # such as a new member of a group, which may run already
+    for changed in possible_configs(config, recorded)[1:]:  # such as a new part of a group, which may run already
         with suppress(NotInstalledError):
             Service(host, sid, changed).kill()
 

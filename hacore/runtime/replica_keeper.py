@@ -17,7 +17,7 @@ from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
-from hacore.operations.driver import Member, Replicated
+from hacore.operations.driver import Part, Replicated
 from hacore.protocol.requests import EmitEvent
 from hacore.reports.collectors import Collector, make_problem
 from hacore.runtime.replica_claims import run_on_store
@@ -43,34 +43,34 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
     def _store(self) -> Store:
         return self._connect()
 
-    def require_current(self, members: Iterable[Member]) -> None:
-        """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these members."""
+    def require_current(self, parts: Iterable[Part]) -> None:
+        """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these parts."""
         handlers: Handlers = {replica_runs.AwaitRetry: lambda request: pause(request.duration_s)}
-        for member in members:
-            for name in list_replicas(member):
+        for part in parts:
+            for name in list_replicas(part):
                 try:
                     run_on_store(replica_runs.require_current(self._node, name), self._store, handlers)
                 except RefusedError as refusal:
-                    raise StartRefusedError(f"{member.sid}: {refusal}") from None
+                    raise StartRefusedError(f"{part.sid}: {refusal}") from None
 
     def is_needed(self, duties: NodeDuties, _published: object) -> bool:
         return bool(duties.status.replicas)
 
     def collect(self, duties: NodeDuties) -> dict[str, ReplicaReport | str]:
         found = {
-            name: self._check(name, Member(sid, duties.resource_or_default(sid).config))
+            name: self._check(name, Part(sid, duties.resource_or_default(sid).config))
             for sid, names in duties.status.replicas.items()
             for name in names
         }
         return {name: report for name, report in found.items() if report}
 
-    def _check(self, name: str, service: Member) -> ReplicaReport | str | None:
+    def _check(self, name: str, service: Part) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""
         try:
-            driver, member = self._find_user(name, service)
+            driver, part = self._find_user(name, service)
             handlers: Handlers = {
-                replica_runs.InspectReplica: lambda _: driver.read_replica(*member),
-                replica_runs.RepeatClaim: lambda _: driver.repeat_claim(*member),
+                replica_runs.InspectReplica: lambda _: driver.read_replica(*part),
+                replica_runs.RepeatClaim: lambda _: driver.repeat_claim(*part),
             }
             run = run_on_store(replica_runs.check(self._node, name), self._store, handlers)
         except NotInstalledError:
@@ -91,9 +91,9 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
             return replace(report, synced_percent=report.synced_percent // PERCENT_STEP * PERCENT_STEP)
         return report
 
-    def _find_user(self, name: str, service: Member) -> tuple[Replicated, Member]:
-        """Return the member that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
-        for driver, member in open_service(*service, self._home, self._node).select(Replicated):
-            if name in driver.list_replicas(*member):
-                return driver, member
+    def _find_user(self, name: str, service: Part) -> tuple[Replicated, Part]:
+        """Return the part that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
+        for driver, part in open_service(*service, self._home, self._node).select(Replicated):
+            if name in driver.list_replicas(*part):
+                return driver, part
         raise NotInstalledError(f"{service.sid} no longer uses {name}")

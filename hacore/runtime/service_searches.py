@@ -17,7 +17,7 @@ from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
 from hacore.evidence.verdicts import UNKNOWN, judge
 from hacore.linux.tasks import TaskRunner
-from hacore.operations.driver import Member
+from hacore.operations.driver import Part
 from hacore.operations.searches import CopySearch, is_present, shows_copy
 from hacore.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
 from hacore.reports.collectors import make_problem
@@ -107,30 +107,30 @@ class CopyFinder(CopySearch):
         self.stop_copies(job, own)
         return "success"
 
-    def was_revived(self, job: Job, member: Member) -> bool:
+    def was_revived(self, job: Job, part: Part) -> bool:
         # A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
         with suppress(ServiceError):
-            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(member))
+            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(part))
         return False
 
-    def stop_revived(self, member: Member) -> None:
-        for command in self._list_stop_commands(member):
-            helper_process.run(member.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
+    def stop_revived(self, part: Part) -> None:
+        for command in self._list_stop_commands(part):
+            helper_process.run(part.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
 
-    def _list_stop_commands(self, member: Member) -> Sequence[Sequence[str]]:
+    def _list_stop_commands(self, part: Part) -> Sequence[Sequence[str]]:
         """Return the commands that stop what another starter has started."""
         # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
         with suppress(ServiceError):
             if not self.shares_machine:
-                return self.workers.get_driver(member.sid).check_starters(*member).stop_commands
+                return self.workers.get_driver(part.sid).check_starters(*part).stop_commands
         return ()
 
-    def is_shared(self, member: Member) -> bool:
+    def is_shared(self, part: Part) -> bool:
         """Whether any node on this machine would find the same instance, as with a unit or an address."""
         if not self.shares_machine:
             return False
-        stranger = create_driver(member.sid, self.workers.home / NO_NODE, NO_NODE)
-        seen = judge(member.sid, stranger.glance(*member))
+        stranger = create_driver(part.sid, self.workers.home / NO_NODE, NO_NODE)
+        seen = judge(part.sid, stranger.glance(*part))
         if seen.is_present or seen.works.answer is UNKNOWN:  # in doubt, it is the instance of another node
             return True
-        return not shows_copy(self.workers.get_driver(member.sid), member)  # it may just have ended
+        return not shows_copy(self.workers.get_driver(part.sid), part)  # it may just have ended

@@ -19,7 +19,7 @@ from hacore.drivers.services.execution import OperationThread, raise_if_cancelle
 from hacore.drivers.services.local_host import LocalHost
 from hacore.evidence.health import HealthTracker, find_detection_s
 from hacore.linux.tasks import drain
-from hacore.operations.driver import Member
+from hacore.operations.driver import Part
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import (
     EXIT_NOTICE,
@@ -51,7 +51,7 @@ class Workers(LocalHost):
 
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
     called after each outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if
-    members must not start here, because their data may be outdated.
+    parts must not start here, because their data may be outdated.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Workers(LocalHost):
         emit: Callable[[EmitEvent], None] = lambda _: None,
         wake: Callable[[], None] = lambda: None,
         *,
-        require_current: Callable[[Iterable[Member]], None] = lambda _: None,
+        require_current: Callable[[Iterable[Part]], None] = lambda _: None,
     ) -> None:
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
@@ -152,7 +152,7 @@ class Workers(LocalHost):
             AbortOperation: operations.unlock,
             RemoveLock: operations.unlock,
             Start: operations.start,
-            RestartMembers: operations.restart_members,
+            RestartMembers: operations.restart_parts,
             Stop: operations.stop,
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
             Migrate: operations.migrate,
@@ -176,8 +176,8 @@ class Workers(LocalHost):
 
     # ------------------------------------------------------------------------------ the host of the operations
 
-    def require_current(self, members: Iterable[Member]) -> None:
-        self._require_current(members)
+    def require_current(self, parts: Iterable[Part]) -> None:
+        self._require_current(parts)
 
     @contextmanager
     def take_turn(self, job: Job) -> Iterator[None]:

@@ -37,21 +37,21 @@ class ServiceCalls:
         return found.state == "running"
 
     def probe_copy(self, sid: str, config: Config) -> bool:
-        """Whether the search for second copies would find any member."""
-        members = self._host.list_members(sid, config)
-        return any(shows_copy(self._host.get_driver(member.sid), member) for member in members)
+        """Whether the search for second copies would find any part."""
+        parts = self._host.list_parts(sid, config)
+        return any(shows_copy(self._host.get_driver(part.sid), part) for part in parts)
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the processes whose exit makes a probe due at once."""
         return Service(self._host, sid, config).observe(Context()).list_main_pids()
 
     def start(self, sid: str, config: Config) -> None:
-        """Start all members, without waiting for the health checks that some bring along."""
+        """Start all parts, without waiting for the health checks that some bring along."""
         service = Service(self._host, sid, config)
         service.start()
-        for member in service.members:
-            if service.is_group and not self._host.started.is_member_started(member):
-                service.restart_members(member.sid)
+        for part in service.parts:
+            if service.is_group and not self._host.started.is_part_started(part):
+                service.restart_parts(part.sid)
 
     def adopt(self, sid: str, config: Config) -> None:
         service = Service(self._host, sid, config)

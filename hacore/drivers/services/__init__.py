@@ -11,7 +11,7 @@ from hacore.drivers.services.registry import (
     describe_service,
     find_driver,
     list_exclusive_uses,
-    list_members,
+    list_parts,
     stop_timeout_s,
     validate,
 )
@@ -48,7 +48,7 @@ __all__ = [
     "find_driver",
     "join_config",
     "list_exclusive_uses",
-    "list_members",
+    "list_parts",
     "split_config",
     "stop_timeout_s",
     "validate",

@@ -17,7 +17,7 @@ from hacore.evidence.observations import Observations, PendingWrites
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.netlink import list_server_ports
-from hacore.operations.driver import Config, Member, ServiceDriver, ServiceError, as_service_error
+from hacore.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.operations.service import Service
 from hacore.protocol.requests import EmitEvent
@@ -89,23 +89,23 @@ class StartedConfigs(StartRecords):
         except OSError:
             self._unsaved[sid] = None
 
-    def is_member_started(self, member: Member) -> bool:
+    def is_part_started(self, part: Part) -> bool:
         try:
-            return self._get_member_path(member).read_bytes() == boot_id().encode()
+            return self._get_part_path(part).read_bytes() == boot_id().encode()
         except OSError as error:
             return not isinstance(error, FileNotFoundError)
 
-    def write_member(self, member: Member) -> None:
-        with as_service_error(member.sid):
-            make_private_directory(self._get_member_path(member).parent)
-            replace_private(self._get_member_path(member), boot_id().encode())
+    def write_part(self, part: Part) -> None:
+        with as_service_error(part.sid):
+            make_private_directory(self._get_part_path(part).parent)
+            replace_private(self._get_part_path(part), boot_id().encode())
 
-    def remove_member(self, member: Member) -> None:
+    def remove_part(self, part: Part) -> None:
         with suppress(OSError):
-            self._get_member_path(member).unlink()
+            self._get_part_path(part).unlink()
 
-    def _get_member_path(self, member: Member) -> Path:
-        return service_file(self.home, member.sid, ".member")
+    def _get_part_path(self, part: Part) -> Path:
+        return service_file(self.home, part.sid, ".member")
 
 
 class LocalHost(ServiceHost):
@@ -117,8 +117,8 @@ class LocalHost(ServiceHost):
         self.home, self.node = home.resolve(), node
         self.started = StartedConfigs(self.home)
 
-    def list_members(self, sid: str, config: Config) -> list[Member]:
-        return registry.list_members(sid, config)
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        return registry.list_parts(sid, config)
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
         return registry.list_exclusive_uses(sid, config)
@@ -134,7 +134,7 @@ class LocalHost(ServiceHost):
     def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
         return observe_storage(sid, server_ports, is_urgent=is_urgent) or [PendingWrites("")]
 
-    def require_current(self, members: Iterable[Member]) -> None:
+    def require_current(self, parts: Iterable[Part]) -> None:
         """Check nothing, because only the store shows which replica is current."""
 
     def read_clock_s(self) -> float:

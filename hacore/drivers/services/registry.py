@@ -9,8 +9,8 @@ from hacore.drivers.plugins import PluginError, Plugins
 from hacore.operations.driver import (
     Config,
     DriverUnavailableError,
-    Member,
     Migratable,
+    Part,
     Replicated,
     ServiceDriver,
     ServiceError,
@@ -49,9 +49,9 @@ def create_driver(sid: str, home: Path, node: str) -> ServiceDriver:
     return find_driver(sid)(home.resolve(), node)
 
 
-def list_members(sid: str, config: Config) -> list[Member]:
-    """Return the members of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
-    return find_type(sid).list_members(sid, config)
+def list_parts(sid: str, config: Config) -> list[Part]:
+    """Return the parts of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
+    return find_type(sid).list_parts(sid, config)
 
 
 def stop_timeout_s(sid: str, config: Config) -> float:
@@ -60,8 +60,8 @@ def stop_timeout_s(sid: str, config: Config) -> float:
     Raises :class:`ServiceError`.
     """
     return sum(
-        get_duration_s(member.config, "stop_timeout_s", find_driver(member.sid).stop_timeout_s)
-        for member in list_members(sid, config)
+        get_duration_s(part.config, "stop_timeout_s", find_driver(part.sid).stop_timeout_s)
+        for part in list_parts(sid, config)
     )
 
 
@@ -83,19 +83,19 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
         return [sid]
 
 
-def list_replicas(member: Member) -> list[str]:
+def list_replicas(part: Part) -> list[str]:
     """See :meth:`Replicated.list_replicas`. Raises :class:`ServiceError`."""
-    kind = find_type(member.sid)
-    return kind.list_replicas(*member) if issubclass(kind, Replicated) else []
+    kind = find_type(part.sid)
+    return kind.list_replicas(*part) if issubclass(kind, Replicated) else []
 
 
 def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
         kind, uses = find_type(sid), tuple(list_exclusive_uses(sid, config))
-        members = list_members(sid, config)
-        instances = tuple(_name_instance(*member) for member in members)
-        replicas = tuple(name for member in members for name in list_replicas(member))
+        parts = list_parts(sid, config)
+        instances = tuple(_name_instance(*part) for part in parts)
+        replicas = tuple(name for part in parts for name in list_replicas(part))
         can_migrate = issubclass(kind, Migratable) and kind.can_migrate
         return ServiceDescription(can_migrate, kind.is_identified_by_config, uses, instances, replicas=replicas)
     except Exception as problem:  # a bug in a plug-in must not end one master after the other

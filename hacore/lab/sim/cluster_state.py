@@ -55,7 +55,7 @@ MEMBERS = ("ocf:address", "ocf:disk", "unit:server")
 """The members of each group, in start order."""
 
 
-def list_members(sid: str) -> tuple[str, ...]:
+def list_parts(sid: str) -> tuple[str, ...]:
     """Return the members of a group, or else the service itself."""
     return MEMBERS if sid.startswith("group:") else (sid,)
 
@@ -107,7 +107,7 @@ class Services:
     """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
     started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
     """By node: the start records of its services."""
-    started_members: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
+    started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
     """By node: the start records of members, each with its group."""
     down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
     """By node and running service: the members that do not run."""
@@ -126,19 +126,19 @@ class Services:
     def running_members(self, node: str, sid: str) -> list[str]:
         """Return the members that run on the node, in start order."""
         down = self.down_members.get((node, sid), ())
-        return [member for member in list_members(sid) if member not in down] if self.is_running(node, sid) else []
+        return [member for member in list_parts(sid) if member not in down] if self.is_running(node, sid) else []
 
     def answers(self, node: str, sid: str, member: str = "") -> bool:
         """Whether a health check of the service, or of one member, passes."""
         running, silent = self.running_members(node, sid), self.hung | self.never_healthy
-        parts = [member] if member else list_members(sid)
+        parts = [member] if member else list_parts(sid)
         return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
 
     def _set_running_members(self, node: str, sid: str, members: Collection[str]) -> None:
-        self.hung -= {(node, name_part(sid, part)) for part in list_members(sid) if part not in members}
+        self.hung -= {(node, name_part(sid, part)) for part in list_parts(sid) if part not in members}
         if members:
             self.running[node].add(sid)
-            self.down_members[node, sid] = {*list_members(sid)}.difference(members)
+            self.down_members[node, sid] = {*list_parts(sid)}.difference(members)
         else:
             self.running[node].discard(sid)
             self.down_members.pop((node, sid), None)
@@ -154,7 +154,7 @@ class Services:
 
     def start(self, node: str, sid: str, member: str) -> None:
         """Start a service or one of its members. The start of a group that fails does so at its last member."""
-        is_last = member == list_members(sid)[-1]
+        is_last = member == list_parts(sid)[-1]
         if not (is_last and (sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
             self._set_running_members(node, sid, {*self.running_members(node, sid), member})
 
@@ -178,7 +178,7 @@ class Services:
         for sid in self.running[node].copy():
             self._set_running_members(node, sid, ())
         self.started[node].clear()
-        self.started_members[node].clear()
+        self.started_parts[node].clear()
         self.empty_wrappers[node].clear()
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose
             resources = self.store[RESOURCES].value

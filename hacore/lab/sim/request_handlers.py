@@ -622,7 +622,7 @@ class RequestHandler:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
             if isinstance(request, RestartMembers):
-                self._get_operations(process).restart_members(request)
+                self._get_operations(process).restart_parts(request)
             else:
                 self._get_operations(process).start(request)
                 process.node.instances[request.sid] = name_instance(request.sid, request.config)

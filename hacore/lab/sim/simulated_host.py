@@ -34,7 +34,7 @@ from hacore.evidence.observations import (
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
 from hacore.evidence.units import StartLinks, find_starters, list_own_parts, list_relevant
-from hacore.lab.sim.cluster_state import list_members, name_part
+from hacore.lab.sim.cluster_state import list_parts, name_part
 from hacore.lab.sim.mirror import Mirror, Replica
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.simulator_core import SimulatorCore
@@ -42,9 +42,9 @@ from hacore.operations.driver import (
     Config,
     Containment,
     Lockable,
-    Member,
     Migratable,
     MoveFailedError,
+    Part,
     Registered,
     ServiceDriver,
     ServiceError,
@@ -278,7 +278,7 @@ _CRASHED_UNITS = {**_RUNNING_UNITS, _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], 
 
 
 def _find_service(sid: str, config: Config) -> str:
-    """Return the group of a member, or else the service itself. All groups have members with the same ids."""
+    """Return the group of a part, or else the service itself. All groups have parts with the same ids."""
     return str(config.get("member_of", sid))
 
 
@@ -333,9 +333,9 @@ class SimulatedDriver(Lockable, Migratable):
             return (Report("stopped"),)
         return self._observe_processes(service, sid)
 
-    def _observe_processes(self, service: str, member: str) -> Observations:
-        is_running = member in self._services.running_members(self.node, service)
-        if not member.startswith("unit:"):
+    def _observe_processes(self, service: str, part: str) -> Observations:
+        is_running = part in self._services.running_members(self.node, service)
+        if not part.startswith("unit:"):
             return _RUNS if is_running else _HAS_ENDED
         has_crashed = service in self._services.empty_wrappers[self.node]
         units = _RUNNING_UNITS if is_running else _CRASHED_UNITS if has_crashed else _ENDED_UNITS
@@ -408,8 +408,8 @@ class GuestDriver(SimulatedDriver, Registered):
 class CopyDriver(SimulatedDriver):
     """Also observes what something else has started on the node, and stops only that."""
 
-    def _observe_processes(self, service: str, member: str) -> Observations:
-        return _RUNS if service in self._machine.copies else super()._observe_processes(service, member)
+    def _observe_processes(self, service: str, part: str) -> Observations:
+        return _RUNS if service in self._machine.copies else super()._observe_processes(service, part)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         if (service := _find_service(sid, config)) not in self._services.stuck:
@@ -419,7 +419,7 @@ class CopyDriver(SimulatedDriver):
 
 class _Records(StartRecords):
     def __init__(self, sim: SimulatorCore, node: str) -> None:
-        self._configs, self._members = sim.services.started[node], sim.services.started_members[node]
+        self._configs, self._parts = sim.services.started[node], sim.services.started_parts[node]
 
     def read(self, sid: str) -> Config | None:
         return self._configs.get(sid)
@@ -439,14 +439,14 @@ class _Records(StartRecords):
     def list_sids(self) -> list[str]:
         return [*self._configs]
 
-    def is_member_started(self, member: Member) -> bool:
-        return (_find_service(*member), member.sid) in self._members
+    def is_part_started(self, part: Part) -> bool:
+        return (_find_service(*part), part.sid) in self._parts
 
-    def write_member(self, member: Member) -> None:
-        self._members.add((_find_service(*member), member.sid))
+    def write_part(self, part: Part) -> None:
+        self._parts.add((_find_service(*part), part.sid))
 
-    def remove_member(self, member: Member) -> None:
-        self._members.discard((_find_service(*member), member.sid))
+    def remove_part(self, part: Part) -> None:
+        self._parts.discard((_find_service(*part), part.sid))
 
 
 class SimulatedHost(ServiceHost):
@@ -460,10 +460,10 @@ class SimulatedHost(ServiceHost):
         self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
         self.started = _Records(sim, node.name)
 
-    def list_members(self, sid: str, config: Config) -> list[Member]:
-        if (members := list_members(sid)) == (sid,):
-            return [Member(sid, config)]
-        return [Member(member, {"member_of": sid}) for member in members]
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        if (parts := list_parts(sid)) == (sid,):
+            return [Part(sid, config)]
+        return [Part(part, {"member_of": sid}) for part in parts]
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
         return self._driver.list_exclusive_uses(sid, config)
@@ -477,9 +477,9 @@ class SimulatedHost(ServiceHost):
         barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
         return find_pending_writes(barriers) or [PendingWrites("")]
 
-    def require_current(self, members: Iterable[Member]) -> None:
-        for member in members:
-            if refusal := self._replicas.promote(self._node, *member):
+    def require_current(self, parts: Iterable[Part]) -> None:
+        for part in parts:
+            if refusal := self._replicas.promote(self._node, *part):
                 raise StartRefusedError(refusal)
 
     def read_clock_s(self) -> float:
