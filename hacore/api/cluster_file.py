@@ -86,7 +86,8 @@ def read_cluster_file(path: Path) -> ClusterFile:
         raise ClusterFileError(f"{path} is empty; `hacore export` prints a file to begin with")
     _check_keys(raw, ClusterFile.__struct_fields__)
     for section, table in raw.items():
-        for name, entry in table.items() if isinstance(table, dict) else enumerate([table]):
+        entries = table.items() if isinstance(table, dict) else enumerate([table])
+        for name, entry in entries:
             with locate(section, name):
                 encode_value("value", entry)  # TOML also has dates, NaN and NUL
     for place in find_masks(raw):

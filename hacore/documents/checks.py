@@ -81,7 +81,8 @@ def validate_checks(sid: str, resource: Resource) -> None:
     names = [member.partition(":")[2] for member in resource.member_ids()]
     for name, settings in resource.member_health.items():
         if name not in names:
-            raise InvalidInputError(f"{sid} has no member {name!r}; its members: {', '.join(names) or 'none'}")
+            known = ", ".join(names) or "none"
+            raise InvalidInputError(f"{sid} has no member {name!r}; its members: {known}")
         parse_check(settings, f"the health check of {name} in {sid}")
 
 

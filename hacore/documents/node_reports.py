@@ -314,7 +314,9 @@ def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
     """
     with suppress(msgspec.ValidationError):
         status = msgspec.convert(snapshot[STATUS].value, Status)
-        for sid, record in () if status.disarm else status.services.items():
+        if status.disarm:
+            return ""
+        for sid, record in status.services.items():
             is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
             if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
                 return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
@@ -399,7 +401,8 @@ def describe_busy(sid: str, node: str, busy: Busy) -> str:
     """Return what the requests for a locked service wait for."""
     if busy.is_in_progress:
         return f"{sid} is left alone on {node} until its {busy.operation} has ended"
-    return f"{sid} is left alone on {node}, because it has the lock '{busy.operation}'; {busy.advice or 'unlock it'}"
+    advice = busy.advice or "unlock it"
+    return f"{sid} is left alone on {node}, because it has the lock '{busy.operation}'; {advice}"
 
 
 def find_lock(snapshot: Snapshot, sid: str, node: str) -> str:

@@ -84,7 +84,7 @@ def _hide_jobs(value: object) -> object:
 
 
 def _hide_health_checks(checks: Mapping[str, JSON]) -> dict[str, JSON]:
-    """Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents."""
+    # Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents.
     return {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
 
 
@@ -186,8 +186,12 @@ def find_masks(value: JSON, *place: str | int) -> Iterator[tuple[str | int, ...]
     """Yield the keys and indexes that lead to each masked value."""
     if value == MASK:
         yield place
-    for key, item in value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ():
-        yield from find_masks(item, *place, key)
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            yield from find_masks(item, *place, key)
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from find_masks(item, *place, index)
 
 
 def refuse_masks(value: JSON, *place: str) -> None:

@@ -258,7 +258,8 @@ def _prune(
         return value, []
     name, *deeper = pattern
     is_list, kept, errors = isinstance(value, list), dict[Any, JSON](), list[tuple[Path, str]]()
-    for key, part in value.items() if isinstance(value, dict) else enumerate(value):
+    parts = value.items() if isinstance(value, dict) else enumerate(value)
+    for key, part in parts:
 
         def find_part_error(found: JSON, key: Any = key) -> str:
             return find_error([found] if is_list else {key: found})

@@ -95,7 +95,7 @@ class _Admission:
 
     @cached_property
     def holdings(self) -> Holdings:
-        """Built on first use, because most decisions have nothing to admit."""
+        """What the admitted services hold. Built on first use, because most decisions have nothing to admit."""
         identified_by_id = (sid for sid in self.records if not self.facts[sid].is_identified_by_config)
         return Holdings(self.facts, (*self.admitted, *identified_by_id))
 
@@ -113,7 +113,7 @@ class _Admission:
         return accepted
 
     def _adopt_records(self) -> None:
-        """Admit the services to which a master of an earlier version has given records.
+        """Admit the services that have a record, but whose entry in ``manager/admitted`` is lost or invalid.
 
         Those that may be running come first. They keep their records despite a conflict, so that they stay guarded.
         """

@@ -33,9 +33,11 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
     records, observations = round_state.status.services, round_state.observations
     if not round_state.status.shutdown:
         awaited = observations.departed - observations.overdue
+        if not awaited:
+            return frozenset()
         return frozenset(
             sid
-            for sid, resource in (round_state.resources.items() if awaited else ())
+            for sid, resource in round_state.resources.items()
             if (record := records.get(sid))
             and (resource.state, record.state) == ("started", "stopped")
             and record.node in awaited
@@ -182,7 +184,8 @@ def _handle(round_state: RoundState, command: Command) -> None:
 
 
 def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
-    """A shutdown arms the cluster, because frozen services would neither stop nor return."""
+    """Begin or end a shutdown of the cluster."""
+    # A shutdown arms the cluster, because frozen services would neither stop nor return.
     if is_requested and round_state.status.disarm is not None:
         _handle_cluster_command(round_state, Command(command.id, "arm-ha"))
     if is_requested != round_state.status.shutdown:
@@ -234,9 +237,8 @@ def _handle_cluster_command(round_state: RoundState, command: Command) -> None:
     disarm_steps.step(round_state)
     if round_state.disarm_command is command:
         round_state.disarm_command = None
-        raise CommandError(
-            f"the cluster is {round_state.status.disarm.state if round_state.status.disarm else 'armed'}"
-        )
+        state = round_state.status.disarm.state if round_state.status.disarm else "armed"
+        raise CommandError(f"the cluster is {state}")
 
 
 def set_pending_command(round_state: RoundState, sid: str, command: Command) -> None:

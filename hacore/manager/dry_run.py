@@ -404,7 +404,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
     placement = cache.placement(snapshot, rules, status, frozenset())
 
     def order(sid: str) -> tuple[object, ...]:
-        """Among equals, services with few allowed nodes choose first: others may have to keep apart from them."""
+        # Among equals, services with few allowed nodes choose first: others may have to keep apart from them.
         return budget.rank(sid).negated_priority, len(placement.allowed_nodes(sid)), budget.rank(sid), sid
 
     for sid in sorted(services.keys() - nodes.keys(), key=order):
@@ -469,12 +469,13 @@ def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
 
 
 def explain_admissions(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
-    """Return why services or their changes are held back. Includes conflicts that an earlier version has allowed."""
+    """Return why services or their changes are held back. Includes conflicts between services that have records."""
     status, conflicts = status_of(snapshot), find_conflicts(snapshot, describe)
-    return {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()} | {
-        sid: f"{'the change of ' * (sid in status.services)}{sid} is held back: {conflicts.get(sid, reason)}"
-        for sid, reason in status.held_back.items()
-    }
+    texts = {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()}
+    for sid, reason in status.held_back.items():
+        subject = f"the change of {sid}" if sid in status.services else sid
+        texts[sid] = f"{subject} is held back: {conflicts.get(sid, reason)}"
+    return texts
 
 
 def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:

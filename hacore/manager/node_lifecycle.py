@@ -177,7 +177,7 @@ class TimingChange:
 
     @property
     def unrecorded(self) -> list[str]:
-        """The nodes that count, and whose timing is unknown, because they run an older version."""
+        """The nodes that count, and whose record of their timing is missing or invalid."""
         return [node for node in self._active if node not in self.in_use]
 
     def is_restart_due(self, node: str) -> bool:
@@ -190,8 +190,8 @@ class TimingChange:
         """Return why the next node cannot restart now; "" if it can, or if the change is complete."""
         if not (node := self._find_next_node()):
             return ""
-        if older := self.unrecorded:
-            return f"{older[0]} has not recorded its timing; update or reload hacore there: hacore update --help"
+        if unrecorded := self.unrecorded:
+            return f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore update --help"
         if self._frozen and self._status.disarm is None and not update_of(self._snapshot).node:
             return "" if node in self._frozen else f"{min(self._frozen)} has not resumed its services yet"
         return refusal_reason(self._snapshot, node)
@@ -260,7 +260,8 @@ class MachineBoot(msgspec.Struct, frozen=True):
         return is_equal and bool(self.firmware_id or fewer)
 
     def __str__(self) -> str:
-        return f"{self.hostname} ({', '.join(self.mac_addresses) or self.directory})"
+        identity = ", ".join(self.mac_addresses) or self.directory
+        return f"{self.hostname} ({identity})"
 
 
 class RefusedMachine(msgspec.Struct, frozen=True):

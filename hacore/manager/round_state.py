@@ -240,7 +240,8 @@ class RoundState:
         self._conditions.clear()
 
     def forget_power_off(self, holder: str) -> None:
-        """The node may have booted and received a service since it was off, without writing its lock."""
+        """Stop counting the node as powered off."""
+        # It may have booted and received a service since it was off, without writing its lock.
         self.holders.add(holder)
         self.powered_off.discard(holder)
         self.invalidate_nodes()

@@ -50,8 +50,9 @@ class ServiceStep:
         self.resource: Resource = round_state.resources[sid]
         self.condition = round_state.node_condition(self.old.node)
         self.answer = self.condition.lrm.results.get(self.old.request_id, "")
-        if (self.old.state, self.answer) == ("started", "success"):  # a start lasts until the service is healthy
-            self.answer = self.answer if is_ready(self.condition.lrm.health.get(self.old.request_id, {})) else ""
+        has_started = (self.old.state, self.answer) == ("started", "success")
+        if has_started and not is_ready(self.condition.lrm.health.get(self.old.request_id, {})):
+            self.answer = ""  # a start lasts until the service is healthy
         self.command = round_state.pending[sid].text.split() if sid in round_state.pending else _NO_COMMAND
         self.verb = self.command[0]
         self.chosen_node: str | None = None
@@ -209,7 +210,8 @@ def _take_command(case: ServiceStep) -> None:
 def _move_to(case: ServiceStep, node: str) -> None:
     case.new.node = node
     case.new.released_by = sorted({*case.old.released_by, case.old.node} - {node})
-    case.new.recovered |= case.old.state in {"fence", "recovery"}
+    if case.old.state in {"fence", "recovery"}:
+        case.new.recovered = True
     case.round_state.configure(case.sid, node=node)
 
 

@@ -189,7 +189,7 @@ class Load:
 
     def _configured_demand(self, sid: str) -> ResourceDemand:
         if size := self._static.services.get(sid):
-            return ResourceDemand(_nano(size.maxcpu), size.maxmem, not size.maxcpu)
+            return ResourceDemand(_nano(size.maxcpu), size.maxmem, unlimited=0 if size.maxcpu else 1)
         measured = self._measured_demand(sid) if self.scheduler == "dynamic" else NO_DEMAND
         return NOMINAL_DEMAND if measured == NO_DEMAND else measured
 

@@ -211,7 +211,8 @@ class Placement:
         version: int = 0,
     ) -> None:
         self.rules = rules
-        self._resources = resources or {}
+        self.resources = resources or {}
+        """The settings of all services: see :meth:`resource`."""
         self.settings = settings or Settings()
         self.load = load
         self.checks = checks
@@ -277,7 +278,8 @@ class Placement:
         if sid in self.rules.leader:
             leader = self.rules.leader[sid]
             self._change_counts[leader] += 1
-            self._companion_destinations[leader][nodes[-1]] += 0 if is_trying else times
+            if not is_trying:
+                self._companion_destinations[leader][nodes[-1]] += times
             for node in nodes:
                 self._companion_nodes[leader][node] += times
 
@@ -297,7 +299,7 @@ class Placement:
 
     def resource(self, sid: str) -> Resource:
         """The settings of the service. Its ``node`` may be outdated: use :meth:`nodes_of`."""
-        return self._resources.get(sid, _UNCONFIGURED)
+        return self.resources.get(sid, _UNCONFIGURED)
 
     def keep_passing(self, sid: str, nodes: frozenset[str], *, without: Collection[NodeFilter] = ()) -> frozenset[str]:
         """Return those of the nodes that no filter rejects for the service."""

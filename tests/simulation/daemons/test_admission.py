@@ -110,7 +110,7 @@ def test_service_with_an_invalid_configuration_holds_its_device() -> None:
     cluster.assert_stays({OWNER: "sda"})
 
 
-def test_running_service_wins_a_conflict_that_an_earlier_version_has_allowed() -> None:
+def test_running_service_wins_a_conflict_after_the_admissions_are_lost() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb", state="stopped")
     cluster.wait_until(20, lambda: cluster.operator.service_state(OTHER) == "stopped")

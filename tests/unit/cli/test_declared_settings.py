@@ -1,0 +1,50 @@
+"""Each declared setting of a service works as an option, in the cluster file, in its schema and in scenarios."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from hacore.api.cluster_file import make_schema
+from hacore.documents.schema import SERVICE_SETTINGS, SettingField
+from hacore.lab.sim.scenario_format import Scenario, initial_documents
+from hacore.protocol.requests import JSON
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+
+
+def choose_other_value(declared: SettingField) -> JSON:
+    """Return a valid value that is not the default."""
+    if declared.type is bool:
+        return not declared.default
+    if declared.type is str:
+        return next((value for value in declared.setting.choices if value != declared.default), "2G")
+    return min(declared.default + 1, declared.setting.maximum)
+
+
+def spell_option(name: str, value: JSON) -> list[str]:
+    flag = name.replace("_", "-")
+    if isinstance(value, bool):
+        return [f"--{flag}"] if value else [f"--no-{flag}"]
+    return [f"--{flag}", str(value)]
+
+
+@pytest.mark.parametrize("name", SERVICE_SETTINGS)
+def test_option_is_exported_and_applied(cluster: FakeCluster, tmp_path: Path, name: str) -> None:
+    value, file = choose_other_value(SERVICE_SETTINGS[name]), tmp_path / "cluster.toml"
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.run_ok("set", "proc:a", *spell_option(name, value))
+    file.write_text(cluster.run_ok("export"))
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.run_ok("apply", str(file))
+    assert cluster.run_json("config")["proc:a"][name] == value
+
+
+@pytest.mark.parametrize("name", SERVICE_SETTINGS)
+def test_schema_and_scenarios_have_the_setting(name: str) -> None:
+    declared = SERVICE_SETTINGS[name]
+    assert make_schema()["$defs"]["Resource"]["properties"][name]["description"] == declared.setting.help
+    value = choose_other_value(declared)
+    given = int(value) if name == "failback" else value  # as in Proxmox VE HA
+    services = {"vm:1": {"node": "n1", name: given}}
+    scenario = msgspec.convert({"nodes": {"n1": {}}, "services": services, "commands": []}, Scenario)
+    assert initial_documents(scenario)[RESOURCES]["vm:1"][name] == value
