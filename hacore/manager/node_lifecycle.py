@@ -314,7 +314,7 @@ class Registration:
     """The attempt of a machine to register as a node, before any of its daemons starts.
 
     ``is_confirmed``: an operator has confirmed that the registered machine is off. ``is_reload``: this machine has just
-    run the node's daemons, possibly of a version that does not register.
+    run the node's daemons, so it need not wait if the registration is lost.
     """
 
     def __init__(self, node: str, machine: MachineBoot, *, is_confirmed: bool = False, is_reload: bool = False) -> None:

@@ -64,7 +64,7 @@ def test_reboot_needs_silence_until_its_transaction(store: Store) -> None:
     assert commit(store, decide(store, reboot, 400))
 
 
-def test_node_of_an_older_version_registers_at_its_reload(store: Store, tmp_path: Path) -> None:
+def test_node_without_a_registration_registers_at_its_reload(store: Store, tmp_path: Path) -> None:
     store.transact({}, HEARTBEAT)
     assert not try_to_register(tmp_path, Registration("alpha", CLONE))
     assert try_to_register(tmp_path, Registration("alpha", ORIGINAL, is_reload=True))
