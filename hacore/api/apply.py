@@ -30,17 +30,10 @@ from hacore.api.disk_conflicts import check_disks
 from hacore.api.fencing import ask_agent, list_devices, require_new_target
 from hacore.api.operation import Operation
 from hacore.api.service_config import changed_start_settings, count_change
-from hacore.api.services import (
-    RESTARTABLE_STATES,
-    check_new_service,
-    find_start_obstacles,
-    warn_of_old_instance,
-    warn_of_unchecked,
-)
+from hacore.api.services import RESTARTABLE_STATES, check_new_service, warn_of_old_instance
 from hacore.api.settings import check_timing, merge_settings
-from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update_all
-from hacore.documents.node_reports import describe_obstacle, reports_on_new_service, sizes_of
+from hacore.documents.node_reports import sizes_of
 from hacore.documents.redaction import find_masks, mask_secrets
 from hacore.documents.rules import Rule, find_cycles, list_named_nodes, list_named_services, rules_of
 from hacore.documents.schema import (
@@ -61,7 +54,9 @@ from hacore.documents.schema import (
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fence_agents import AgentMetadata
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.explain.cluster_status import StatusWarning, WarningCode
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import Condition, WarningCode, find_request_warnings
+from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, is_search_needed, plan, with_documents
 from hacore.protocol.requests import JSON, Snapshot
 
@@ -145,7 +140,7 @@ def apply(
     RefusedError for a change that ``add``, ``change`` or ``remove`` would refuse.
     """
     file, machine = read_cluster_file(path), _MachineChecks(cluster.directory)
-    attempts: list[tuple[Snapshot, Configuration, Configuration, list[StatusWarning]]] = []
+    attempts: list[tuple[Snapshot, Configuration, Configuration, list[Condition]]] = []
 
     def change(snapshot: Snapshot) -> dict[str, JSON]:
         old = Configuration.from_snapshot(snapshot)
@@ -267,7 +262,7 @@ class _MachineChecks:
     def __init__(self, directory: Path) -> None:
         self._directory, self._metadata = directory, dict[str, AgentMetadata]()
 
-    def run(self, old: Configuration, new: Configuration, nodes: Sequence[str]) -> Iterator[StatusWarning]:
+    def run(self, old: Configuration, new: Configuration, nodes: Sequence[str]) -> Iterator[Condition]:
         """Yield the warnings. Raises ClusterFileError and RefusedError."""
         check_disks(old.services, new.services)
         for sid in _list_added(old, new):
@@ -292,27 +287,21 @@ def _is_outdated(snapshot: Snapshot, sid: str, resource: Resource) -> bool:
     return started_version(snapshot, sid, record.node) < resource.version
 
 
-def _warn(snapshot: Snapshot, file: ClusterFile, old: Configuration, new: Configuration) -> Iterator[StatusWarning]:
-    members, status = members_of(snapshot), status_of(snapshot)
+def _warn(snapshot: Snapshot, file: ClusterFile, old: Configuration, new: Configuration) -> Iterator[Condition]:
+    members = members_of(snapshot)
     if file.nodes and {*file.nodes} != {*members}:
         text = f"the file has the nodes {', '.join(file.nodes)}, but the cluster has {', '.join(members)}"
-        yield StatusWarning(WarningCode.NODES_DIFFER, "", f"{text}; change the file, or see `hacore member --help`")
+        yield Condition(WarningCode.NODES_DIFFER, "", f"{text}; change the file, or see `hacore member --help`")
     changed = [sid for sid in file.services if sid in old.services and new.services[sid] != old.services[sid]]
     searched = [sid for sid in changed if is_search_needed(snapshot, sid, new.services[sid], describe_service)]
-    away = [node for node in members if get_node_state(snapshot, status, node) not in {"online", "maintenance"}]
-    for sid in (*_list_added(old, new), *searched) if away else ():
-        yield warn_of_unchecked(sid, away)
-    for sid in file.services:
-        resource, reports = new.services[sid], reports_on_new_service(snapshot, status, sid)
-        if {"running", "unknown"} & {*reports.values()}:
-            yield StatusWarning(WarningCode.MAY_RUN_ELSEWHERE, sid, describe_obstacle(sid, resource.node, reports))
-        if sid in status.held_back and sid not in changed:
-            yield StatusWarning(WarningCode.SERVICE_CONFLICT, sid, f"{sid} is held back: {status.held_back[sid]}")
-        if resource.restart_version < resource.version and _is_outdated(snapshot, sid, resource):
-            text = f"{sid} runs with an older configuration; run `hacore restart {sid}`, or apply with --restart now"
-            yield StatusWarning(WarningCode.RESTART_NEEDED, sid, text)
-        if sid in changed and resource.state == "started":
-            yield from find_start_obstacles(snapshot, sid)
+    view = ClusterView(with_documents(snapshot, new.to_documents()), time_of_day_s())
+    advice: dict[str, list[WarningCode]] = {sid: [] for sid in file.services}
+    for sid in changed:
+        if new.services[sid].state == "started":
+            advice[sid].append(WarningCode.STOP_QUEUED)
+    for sid in (*_list_added(old, new), *searched):
+        advice[sid].append(WarningCode.NODES_UNCHECKED)
+    yield from find_request_warnings(view, advice)
 
 
 def _preview(old: Configuration, new: Configuration, settled: Snapshot) -> Snapshot:

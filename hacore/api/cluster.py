@@ -22,7 +22,7 @@ from hacore.explain.cluster_status import ClusterStatus
 if TYPE_CHECKING:
     from hacore.api.history import HistoryReport
     from hacore.api.traces import Explainer
-    from hacore.explain.codes import Finding
+    from hacore.explain.findings import Finding
 
 
 @check_arguments

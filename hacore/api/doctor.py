@@ -2,37 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
+from typing import TypeAlias
 
 from hacore.api import disk_conflicts, machine_checks, store_checks
 from hacore.api.fencing import query_fence_devices
 from hacore.api.machine_checks import check_clock_rate, check_free_space
-from hacore.api.node_queries import LocalClusterError, ask_peers, read_power
-from hacore.api.repairs import repair_command
-from hacore.api.status_reader import StatusReader, timing_or_default
-from hacore.api.store_access import StoreConnection, connect_store, describe_service, read_unchecked
+from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
+from hacore.api.status_reader import StatusReader
+from hacore.api.store_access import StoreConnection, connect_store
 from hacore.api.store_checks import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
-from hacore.config.directory import timing_of
 from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT
-from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import Settings, members_of, resources_of, settings_of
-from hacore.documents.validation import DocumentFilter
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
-from hacore.evidence.reset import describe_reset, forecast_reset
-from hacore.explain.cluster_status import ClusterStatus
-from hacore.explain.codes import Finding, fail, ok, warn
-from hacore.explain.codes import FindingCode as Code
+from hacore.evidence.reset import forecast_reset
+from hacore.explain.cluster_view import ClusterView, LocalPower
+from hacore.explain.conditions import WarningCode, describe_invalid_document, find_conditions
+from hacore.explain.findings import Finding, fail, ok, warn
+from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import now_s
-from hacore.manager.dry_run import explain_admissions
+from hacore.manager.dry_run import with_documents
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.protocol.requests import Snapshot, Unavailable
-from hacore.protocol.timing import Timing, TimingError
+from hacore.protocol.timing import Timing
 from hacore.reports.collectors import find_missing
 from hacore.runtime.joining import identify_machine
 from hacore.trace.reader import HARDWARE_EVENTS_FILE
@@ -91,12 +90,26 @@ WRITE_PROBES = 5
 LATENCY_HEADROOM = 3.0
 """An idle store that takes a third of the limit may exceed it under load."""
 FENCE_STATUS_TIMEOUT_S = 10.0
+FindingCodes: TypeAlias = Mapping[WarningCode, tuple[Callable[[Code, str, str], Finding], Code]]
+OWN_FINDINGS: FindingCodes = {
+    WarningCode.INVALID_DOCUMENT: (fail, Code.DOCUMENT_INVALID),
+    WarningCode.SERVICE_CONFLICT: (fail, Code.CONFLICT_NOT_ADMITTED),
+    WarningCode.RESET_IF_ISOLATED: (warn, Code.ISOLATION_RESETS),
+    WarningCode.START_MAY_FAIL: (warn, Code.SERVICE_NOT_STARTABLE),
+}
+"""The conditions whose findings have a stable code of their own. Any other warning becomes ``cluster_warning``."""
+LOCAL_FINDINGS: FindingCodes = {
+    **OWN_FINDINGS,
+    WarningCode.LOCAL_CLUSTER_STOPPED: (fail, Code.CLUSTER_STOPPED),
+    WarningCode.NO_ACTIVE_MASTER: (fail, Code.MASTER_INACTIVE),
+}
+"""The same for a local cluster. A real machine may be ready to be a node although no other one runs."""
 
 
 def check_store(directory: Path, node: str) -> Iterator[Finding]:
     try:
         with connect_store(directory) as store:
-            unchecked = read_unchecked(store)
+            view = StatusReader(directory, store).read_documents(LocalPower({}))
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
     except StoreError as problem:
         fix = (
@@ -106,8 +119,8 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
         yield from _check_peers(directory, None)
         return
     yield from check_endpoints(directory)
-    yield from check_document_sizes(directory, unchecked)
-    seen = DocumentFilter().apply(unchecked)
+    yield from check_document_sizes(directory, view.unchecked)
+    seen = view.snapshot
     if not seen["members"].value:
         yield fail(
             Code.STORE_NO_CLUSTER,
@@ -124,87 +137,94 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
             "correct `node` in hacore.toml, or run `hacore join`",
         )
     yield from check_registration(directory, node, seen)
-    yield from _check_documents(directory, unchecked, took_s)
+    yield from _report_conditions(_add_own_prerequisites(directory, node, view), OWN_FINDINGS)
+    yield from _check_timing(directory, view, took_s)
     yield from _check_isolation(seen, node)
     yield from _check_peers(directory, seen)
     yield from _check_services(directory, node, seen)
-    yield from _check_prerequisites(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
 
 
 def check_local_cluster(directory: Path) -> Iterator[Finding]:
     yield ok("config", f"{directory} is a local cluster, with emulated watchdogs")
     try:
+        local = LocalPower(read_power(directory))
+    except ClusterNotRunningError:
+        local = None
+    except LocalClusterError as problem:
+        yield fail(Code.CLUSTER_STOPPED, str(problem), f"hacore -C {directory} local up")
+        return
+    try:
         with connect_store(directory) as store:
-            status, unchecked = StatusReader(directory, store).read(with_power=False), read_unchecked(store)
+            view = StatusReader(directory, store).read_documents(local)
             took_s = max(_measure_write_s(store, "local") for _ in range(WRITE_PROBES))
     except StoreError as problem:
         yield fail(Code.STORE_UNAVAILABLE, str(problem), f"check the disk and the permissions of {directory}")
         return
     yield ok("store", "the store answers")
-    yield from _check_documents(directory, unchecked, took_s)
-    seen = DocumentFilter().apply(unchecked)
-    offline_s = timing_or_default(seen).offline_s
-    yield from _check_local_nodes(directory, status, offline_s)
-    for node in members_of(seen):
-        yield from _check_isolation(seen, node)
+    yield from _report_conditions(view, LOCAL_FINDINGS)
+    yield from _check_timing(directory, view, took_s)
+    if local:
+        yield from _check_local_nodes(directory, view, local)
+    for node in members_of(view.snapshot):
+        yield from _check_isolation(view.snapshot, node)
 
 
-def _check_local_nodes(directory: Path, status: ClusterStatus, offline_s: float) -> Iterator[Finding]:
-    """Check the nodes and the master."""
-    try:
-        machines = read_power(directory)
-    except LocalClusterError:
-        yield fail(
-            Code.CLUSTER_STOPPED,
-            "the local cluster is not running, or does not answer",
-            f"hacore -C {directory} local up",
-        )
-        return
-    for node, power in machines.items():
-        age_s = status.nodes[node].last_seen_s if node in status.nodes else None
+def _check_local_nodes(directory: Path, view: ClusterView, local: LocalPower) -> Iterator[Finding]:
+    """Compare the power of each node with its heartbeat, and name the master."""
+    for node, power in local.power.items():
+        age_s = view.nodes[node].last_seen_s if node in view.nodes else None
         if power == "off":
             yield warn(Code.NODE_OFF, f"{node} is off", f"hacore local power {node} on")
-        elif age_s is None or age_s > offline_s:
-            fix = (
-                f"unless it is booting: tail {state_path(directory, node)}/console.log; hacore local power {node} reset"
-            )
+        elif age_s is None or age_s > view.timing.offline_s:
+            log = f"{state_path(directory, node)}/console.log"
+            fix = f"unless it is booting: tail {log}; hacore local power {node} reset"
             yield fail(Code.NODE_SILENT, f"{node} is on, but writes no heartbeat", fix)
         else:
             yield ok("node", f"{node} is on, and writes its heartbeat")
         yield from check_free_space(directory, node)
-    if status.outdated:
-        yield fail(
-            Code.MASTER_INACTIVE, "no master is active", "wait for the election, or find the cause: hacore why waiting"
-        )
-    else:
-        yield ok("master", f"{status.master.node} is master" if status.master.active else "none is needed")
+    if view.has_master:
+        yield ok("master", f"{view.master.node} is master")
+    elif not view.needs_master:
+        yield ok("master", "none is needed")
+
+
+def _report_conditions(view: ClusterView, own_findings: FindingCodes) -> Iterator[Finding]:
+    """Yield a finding for each warning, and for the advice that ``own_findings`` names."""
+    invalid_timing = describe_invalid_document(view.invalid_timing) if view.invalid_timing else None
+    for condition in find_conditions(view):
+        fix = condition.remedy or "see `hacore status`"
+        if condition == invalid_timing:
+            yield fail(Code.TIMING_INVALID, condition.problem, fix)
+        elif condition.code in own_findings:
+            report, code = own_findings[condition.code]
+            yield report(code, condition.problem, fix)
+        elif condition.code.is_warning:
+            yield warn(Code.CLUSTER_WARNING, condition.problem, fix)
+
+
+def _add_own_prerequisites(directory: Path, node: str, view: ClusterView) -> ClusterView:
+    """Return the view with what this node lacks now, instead of what it has published last."""
+    configs = {sid: resource.config for sid, resource in view.resources.items()}
+    missing = find_missing(state_path(directory, node), node, configs)
+    return replace(view, unchecked=with_documents(view.unchecked, {PREREQUISITES_REPORT.key(node): missing}))
+
+
+def _check_timing(directory: Path, view: ClusterView, took_s: float) -> Iterator[Finding]:
+    """Compare a valid timing with the store and the clock. ``took_s``: the latency of a write."""
+    if view.invalid_timing:
+        return
+    yield ok("timing", f"safe; a failover takes at most {view.timing.failover_with_master_s:.1f} s")
+    yield _check_latency(directory, took_s, view.timing)
+    yield from check_corosync(directory)
+    yield from check_pmxcfs_group(directory)
+    yield from check_clock_rate(view.timing)
 
 
 def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
     """Check that the node does not belong to another machine."""
     if reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
         yield fail(Code.MACHINE_REFUSED, reason, advise_refused_machine(node))
-
-
-def _check_documents(directory: Path, unchecked: Snapshot, took_s: float) -> Iterator[Finding]:
-    """Check the documents, and the timing in them. ``took_s``: the latency of a write."""
-    documents = DocumentFilter()
-    valid = documents.apply(unchecked)
-    for part in documents.invalid_parts:
-        yield fail(Code.DOCUMENT_INVALID, str(part), repair_command(unchecked, part))
-    for sid, problem in sorted(explain_admissions(valid, describe_service).items()):
-        yield fail(Code.CONFLICT_NOT_ADMITTED, problem, f"check its configuration: hacore config {sid}")
-    try:
-        timing = timing_of(settings_of(valid))
-    except TimingError as problem:
-        yield fail(Code.TIMING_INVALID, str(problem), "restore the default: hacore settings set timing.NAME=")
-    else:
-        yield ok("timing", f"safe; a failover takes at most {timing.failover_with_master_s:.1f} s")
-        yield _check_latency(directory, took_s, timing)
-        yield from check_corosync(directory)
-        yield from check_pmxcfs_group(directory)
-        yield from check_clock_rate(timing)
 
 
 def _measure_write_s(store: Store, node: str) -> float:
@@ -240,11 +260,6 @@ def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
         for sid in forecast.candidates:
             condition = f"if {sid} writes to no shared storage, and no other daemon works for it"
             yield ok("isolation", f"{condition}, you can declare it: hacore set {sid} --if-isolated kill")
-    for sid, reason in forecast.vetoes.items():
-        fix = f"accept that: hacore set {sid} --if-isolated reset"
-        if report and sid in report.services and not report.services[sid].survivor:
-            fix += f"; or, if it writes to no shared storage: hacore set {sid} --no-shared-storage"
-        yield warn(Code.ISOLATION_RESETS, f"{node} {describe_reset(reason)}", fix)
 
 
 def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:
@@ -257,7 +272,9 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding
         else:
             fix = f"on {node}: systemctl status hacore; allow UDP port {peer.port} and its replies between all nodes"
             yield warn(Code.PEERS_UNREACHABLE, f"{node} does not answer on UDP port {peer.port}; {effect}", fix)
-    for node in members_of(snapshot) if snapshot and peers else ():
+    if not snapshot or not peers:
+        return
+    for node in members_of(snapshot):
         if node not in peers:
             yield warn(
                 Code.PEERS_NO_ADDRESS,
@@ -290,23 +307,6 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield warn(
                 Code.AUTOSTART_FOUND, starter, "do that if it belongs to a service of hacore, which could run twice"
             )
-
-
-def _check_prerequisites(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Finding]:
-    """Report what the nodes lack for services that they may run. The other nodes have published their findings."""
-    configs = {sid: resource.config for sid, resource in resources_of(snapshot).items()}
-    rules = compile_rules(rules_of(snapshot), members := members_of(snapshot))
-    for name in members:
-        is_here = name == node
-        missing = (
-            find_missing(state_path(directory, node), node, configs)
-            if is_here
-            else PREREQUISITES_REPORT.read(snapshot, name)
-        )
-        for sid, problem in missing.items():
-            if sid in configs and rules.allows(sid, name):
-                fix = f"fix that on {name}, unless the service's group provides it; or avoid {name} with a rule"
-                yield warn(Code.SERVICE_NOT_STARTABLE, f"{name} cannot start {problem}", fix)
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:

@@ -1,7 +1,8 @@
 """Reads from the documents whether a request is done, has failed, or is in progress.
 
 The master removes a command from the queue in the same transaction that writes its effect. So a command that is no
-longer queued has either changed the documents or is listed among the refusals.
+longer queued has either changed the documents or is listed among the refusals. Why a request is not done yet
+is taken from the conditions.
 """
 
 from __future__ import annotations
@@ -10,14 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from hacore.daemons.assignments import IDLE_STATES
-from hacore.documents.node_reports import (
-    CONTAINMENT_REPORT,
-    describe_obstacle,
-    explain_health,
-    find_last_reason,
-    find_lock,
-    reports_on_new_service,
-)
+from hacore.documents.node_reports import CONTAINMENT_REPORT, find_last_reason, reports_on_new_service
 from hacore.documents.schema import (
     UNREADABLE,
     ServiceRecord,
@@ -29,7 +23,9 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.evidence.reset import forecast_reset
-from hacore.manager.dry_run import describe_delayed_starts, find_shortages
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import Condition, Subject, WarningCode, find_obstacles
+from hacore.linux.clock import time_of_day_s
 from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
 from hacore.protocol.requests import Snapshot
@@ -57,6 +53,17 @@ def command_progress(command: int, goal: Goal, snapshot: Snapshot) -> Progress:
     return goal(snapshot)
 
 
+def _list_obstacles(snapshot: Snapshot, sid: str = "") -> list[Condition]:
+    """Return what a service or the cluster waits for, except for the states of services, which each goal names."""
+    obstacles = find_obstacles(ClusterView(snapshot, time_of_day_s()), sid)
+    return [obstacle for obstacle in obstacles if obstacle.code is not WarningCode.IN_TRANSITION]
+
+
+def _describe_obstacles(snapshot: Snapshot, sid: str) -> str:
+    """Return what the service waits for, as the continuation of a text; "" if nothing."""
+    return "".join(f"; {obstacle.problem}" for obstacle in _list_obstacles(snapshot, sid))
+
+
 def move_progress(sid: str, node: str) -> Goal:
     """Done when the service is on the node, running or stopped."""
     is_recovered = False
@@ -79,9 +86,9 @@ def move_progress(sid: str, node: str) -> Goal:
             )
             return Progress(f"{text} ({why})", done=False)
         arrived = record.node == node and (record.state == "stopped" or record.running)
-        if not arrived and (delay := _describe_start_delay(snapshot, sid, record)):
-            return Progress(text + delay)
-        return Progress(f"{text}{', running' if record.running else ''}", done=arrived or None)
+        if record.running:
+            text += ", running"
+        return Progress(text, done=True) if arrived else Progress(text + _describe_obstacles(snapshot, sid))
 
     return check_progress
 
@@ -135,9 +142,9 @@ def admitted_progress(sid: str, snapshot: Snapshot) -> Progress:
     if resource is None or resource.state == "ignored":
         return request_progress(sid, snapshot)
     if sid in status.held_back or (entry and entry.config != resource.config):
-        return Progress(f"{sid} is held back: {status.held_back.get(sid, 'the master has not examined it yet')}")
-    if "running" in (reports := reports_on_new_service(snapshot, status, sid)).values():
-        return Progress(describe_obstacle(sid, resource.node, reports), done=False)
+        return Progress(f"{sid} is not admitted yet{_describe_obstacles(snapshot, sid)}")
+    if "running" in reports_on_new_service(snapshot, status, sid).values():
+        return Progress("; ".join(obstacle.text for obstacle in _list_obstacles(snapshot, sid)), done=False)
     return request_progress(sid, snapshot)
 
 
@@ -164,19 +171,11 @@ def request_progress(sid: str, snapshot: Snapshot) -> Progress:
 def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
     text = f"{sid}: {record.state} on {record.node}"
     if record.state != "started" or not record.running:
-        text += _describe_start_delay(snapshot, sid, record)
+        text += _describe_obstacles(snapshot, sid)
         return Progress(text, done=False if record.state == "error" else None)
     if started_version(snapshot, sid, record.node) < version:
-        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record)}")
+        return Progress(f"{text}, not restarted yet{_describe_obstacles(snapshot, sid)}")
     return Progress(f"{text}, running", done=True)
-
-
-def _describe_start_delay(snapshot: Snapshot, sid: str, record: ServiceRecord) -> str:
-    lock = find_lock(snapshot, sid, record.node)
-    if delay := lock or describe_delayed_starts(snapshot).get(sid) or explain_health(snapshot, record):
-        return f"; {delay}"
-    reason = find_last_reason(snapshot, sid, record.node)
-    return f"; last failure: {reason}" if reason else ""
 
 
 def stop_progress(sid: str, snapshot: Snapshot) -> Progress:
@@ -188,11 +187,10 @@ def stop_progress(sid: str, snapshot: Snapshot) -> Progress:
     if resource.state == "started":
         return Progress(f"{text} (refused)", done=False)
     if record.state == "error":
-        reason = find_last_reason(snapshot, sid, record.node)
-        return Progress(f"{text} (it may still run){f': {reason}' if reason else ''}", done=False)
-    if record.state != "stopped" and (lock := find_lock(snapshot, sid, record.node)):
-        return Progress(f"{text}; {lock}")
-    return Progress(text, done=record.state == "stopped" or None)
+        return Progress(f"{text} (it may still run){_describe_obstacles(snapshot, sid)}", done=False)
+    if record.state != "stopped":
+        return Progress(text + _describe_obstacles(snapshot, sid))
+    return Progress(text, done=True)
 
 
 def restart_progress(sid: str, version: int, snapshot: Snapshot) -> Progress:
@@ -204,8 +202,10 @@ def restart_progress(sid: str, version: int, snapshot: Snapshot) -> Progress:
     if record.state == "error" or resource.state != "started":
         return Progress(f"{text}, requested state {resource.state}", done=False)
     if started_version(snapshot, sid, record.node) < version:
-        return Progress(f"{text}, not restarted yet{_describe_start_delay(snapshot, sid, record)}")
-    return Progress(f"{text}{', restarted' if record.running else ''}", done=record.running or None)
+        return Progress(f"{text}, not restarted yet{_describe_obstacles(snapshot, sid)}")
+    if not record.running:
+        return Progress(text + _describe_obstacles(snapshot, sid))
+    return Progress(f"{text}, restarted", done=True)
 
 
 def removal_progress(sid: str, snapshot: Snapshot) -> Progress:
@@ -219,6 +219,8 @@ def removal_progress(sid: str, snapshot: Snapshot) -> Progress:
             f"{text}, because it could not be stopped; fix the cause, then run `hacore set {sid} --state stopped`",
             done=False,
         )
+    if record.state not in {"stopped", "error"}:  # the request leads out of the state error
+        return Progress(text + _describe_obstacles(snapshot, sid))
     return Progress(text, done=record.state == "stopped" or None)
 
 
@@ -227,15 +229,20 @@ def evacuation_progress(node: str, snapshot: Snapshot) -> Progress:
     status = status_of(snapshot)
     if node not in status.maintenance:
         return Progress(f"{node}: maintenance is not requested (refused)", done=False)
-    shortages = find_shortages(snapshot)
-    left = [
-        f"{sid} ({shortages.get(sid, record.state)})"
+    left = {
+        sid: f"{sid} ({record.state})"
         for sid, record in sorted(status.services.items())
         if node in {record.node, record.target} and record.state not in IDLE_STATES
-    ]
+    }
     state = status.nodes.get(node, "unknown")
     if left:
-        return Progress(f"{node}: {state}, still active: {', '.join(left)}")
+        reasons = [
+            obstacle.problem
+            for obstacle in _list_obstacles(snapshot)
+            if obstacle.code.subject is Subject.SERVICE and obstacle.subject in left
+            if obstacle.code is not WarningCode.BLOCKS_MAINTENANCE
+        ]
+        return Progress("; ".join([f"{node}: {state}, still active: {', '.join(left.values())}", *reasons]))
     return Progress(f"{node}: {state}, no active services", done=state == "maintenance" or None)
 
 

@@ -15,8 +15,8 @@ from hacore.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_wa
 from hacore.config.machine import Config, Risk, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.drivers.services.registry import SERVICE_TYPES
-from hacore.explain.codes import Finding, fail, ok, warn
-from hacore.explain.codes import FindingCode as Code
+from hacore.explain.findings import Finding, fail, ok, warn
+from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid

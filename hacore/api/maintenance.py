@@ -15,7 +15,7 @@ from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, read
 from hacore.documents.schema import commands_of, status_of
 from hacore.errors import RefusedError
-from hacore.explain.cluster_status import StatusWarning, WarningCode
+from hacore.explain.conditions import Condition, WarningCode
 from hacore.protocol.requests import Snapshot
 
 
@@ -35,7 +35,7 @@ def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
     expected = Planner(seen).maintenance(node)
     for sid, reason in expected.stranded.items():
         code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
-        warnings += (StatusWarning(code, sid, f"{sid} {reason}"),)
+        warnings += (Condition(code, sid, f"{sid} {reason}"),)
     return replace(operation, warnings=warnings + warn_of_doubtful_starts(expected))
 
 

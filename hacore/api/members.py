@@ -15,7 +15,7 @@ from hacore.config.machine import load_config
 from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
 from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
 from hacore.errors import InvalidInputError, RefusedError
-from hacore.explain.codes import Finding, refuse_failures
+from hacore.explain.findings import Finding, refuse_failures
 from hacore.explain.operator_changes import record_command
 from hacore.manager.dry_run import check_node_can_leave
 from hacore.manager.node_lifecycle import MachineBoot, Registration

@@ -13,7 +13,7 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import OperationFailedError, WaitTimeoutError
-from hacore.explain.cluster_status import StatusWarning
+from hacore.explain.conditions import Condition
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager import commands
 from hacore.protocol.requests import Snapshot, Unavailable
@@ -31,7 +31,7 @@ class Operation:
     _cluster: StoreConnection = field(repr=False)
     _goal: Goal = field(repr=False)
     _timeout_advice: str = field(repr=False)
-    warnings: tuple[StatusWarning, ...] = ()
+    warnings: tuple[Condition, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
-import shlex
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,31 +10,26 @@ from hacore.api.arguments import check_arguments, require_member
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
-from hacore.documents.node_reports import (
-    REPLICAS_REPORT,
-    ReplicaRecord,
-    ReplicaReport,
-    advise_acceptance,
-    read_current,
-    record_key,
-)
+from hacore.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.documents.redaction import mask_document, refuse_masks
-from hacore.documents.schema import MEMBERS, NOT_RUNNING_STATES, RESOURCES, STATUS, members_of, status_of
-from hacore.documents.validation import DocumentFilter, InvalidPart, find_invalid_parts, type_of
+from hacore.documents.schema import NOT_RUNNING_STATES, STATUS, status_of
+from hacore.documents.validation import DocumentFilter, type_of
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
-from hacore.explain.cluster_status import ReplicaStatus
+from hacore.explain.cluster_view import list_replicas
+from hacore.explain.document_repair import (
+    NEVER_DELETED,
+    REMOVED,
+    check_document,
+    format_set_command,
+    get_part,
+    replace_part,
+)
 from hacore.explain.operator_changes import commit_change, record_command
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import check_change, with_documents
-from hacore.protocol.requests import JSON, Committed, Document, Snapshot, Unavailable
-
-REMOVED = object()
-"""Stands for a value that is to be deleted."""
-
-NEVER_DELETED = frozenset({RESOURCES, STATUS, MEMBERS})
-"""Documents that contain what only an operator can know. Without them, services and nodes would be forgotten."""
+from hacore.protocol.requests import JSON, Committed, Snapshot, Unavailable
 
 
 @check_arguments
@@ -57,7 +50,7 @@ class Documents:
     def read(self, key: str, path: tuple[str, ...] = (), *, secrets: bool = False) -> JSON:
         """Return a document or a part of it. Without ``secrets``, passwords and environment variables are masked."""
         document = _get_document(read_unchecked(self._store), key)
-        return _get_part(document if secrets else mask_document(key, document), path)
+        return get_part(document if secrets else mask_document(key, document), path)
 
     def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
         """Delete a document or a part of it."""
@@ -66,15 +59,15 @@ class Documents:
     def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
         """Replace a document or a part of it."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
-            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{_set_command(key, ())}`")
+            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)
         seen = read_unchecked(self._store)
-        new = _replace(_get_document(seen, key), path, value)
-        invalid_before = _invalid_parts(key, seen[key].value)
-        if found := [part for part in _invalid_parts(key, new) if part not in invalid_before]:
+        new = replace_part(_get_document(seen, key), path, value)
+        invalid_before = check_document(key, seen[key].value)
+        if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
         if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
             before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
@@ -88,78 +81,10 @@ class Documents:
             raise StoreUnavailableError(f"'{key}' was changed meanwhile; nothing was changed, try again")
 
 
-def repair_command(snapshot: Snapshot, part: InvalidPart) -> str:
-    """Return the command that repairs an invalid part.
-
-    It deletes the part if the document is valid without it. It never deletes what only an operator can know: members,
-    the requested state of a service, and services.
-    """
-    if part.key.startswith(record_key("")):  # without a record, an outdated replica would count as current
-        return advise_acceptance(part.key.removeprefix(record_key("")))
-    document, path = snapshot[part.key].value, tuple(map(str, part.path))
-    if missing := re.search("missing required field `(.+?)`", part.reason):
-        return _set_command(part.key, (*path, missing[1]))
-    if isinstance(entry := _get_part(document, path), dict):  # its fields may be valid one by one
-        fields = ((*path, name) for name in entry)
-        path = next((field for field in fields if _can_delete(part.key, document, field)), path)
-        is_service = (part.key, path[:-1]) in {(RESOURCES, ()), (STATUS, ("services",))}
-    else:
-        is_service = False
-    only_operators_know = is_service or path[-1:] == ("state",) or (not path and part.key in NEVER_DELETED)
-    if only_operators_know or not _can_delete(part.key, document, path):
-        return _set_command(part.key, path)
-    return f"hacore document delete {shlex.join((part.key, *path))}"
-
-
-def _set_command(key: str, path: tuple[str, ...]) -> str:
-    return f"hacore document set {shlex.join((key, *path))} VALUE"
-
-
-def _can_delete(key: str, document: JSON, path: tuple[str, ...]) -> bool:
-    """Whether the part at ``path`` would no longer be invalid, and nothing else would be."""
-    before, after = (_invalid_parts(key, value) for value in (document, _replace(document, path, REMOVED)))
-    return len(after) < len(before)
-
-
-def _get_part(value: JSON, path: tuple[str, ...]) -> JSON:
-    for name in path:
-        value = value[_index_of(value, name)]
-    return value
-
-
 def _get_document(snapshot: Snapshot, key: str) -> JSON:
     if snapshot[key].revision == 0:
         raise NotFoundError(f"there is no document {key}; run `hacore document show` for a list")
     return snapshot[key].value
-
-
-def _index_of(value: JSON, name: str) -> str | int:
-    """Return the key or index that is written as ``name``."""
-    if isinstance(value, dict) and name in value:
-        return name
-    if isinstance(value, list) and name.isdecimal() and int(name) < len(value):
-        return int(name)
-    names = value if isinstance(value, dict) else range(len(value)) if isinstance(value, list) else ()
-    raise NotFoundError(f"there is no {name}" + f", only {', '.join(map(str, names))}" * bool(names))
-
-
-def _replace(value: JSON, path: tuple[str, ...], new: object) -> JSON:
-    """Return the value with the part at ``path`` replaced or removed."""
-    if not path:
-        return None if new is REMOVED else new
-    name, *deeper = path
-    if isinstance(value, dict) and not deeper and new is not REMOVED:
-        return {**value, name: new}
-    index = _index_of(value, name)
-    part = _replace(value[index], tuple(deeper), new)
-    changed = {**(value if isinstance(value, dict) else dict(enumerate(value))), index: part}
-    if new is REMOVED and not deeper:
-        del changed[index]
-    return changed if isinstance(value, dict) else [*changed.values()]
-
-
-def _invalid_parts(key: str, value: JSON) -> tuple[InvalidPart, ...]:
-    return find_invalid_parts(Snapshot({key: Document(value, 1)}, 1))
 
 
 @dataclass(frozen=True)
@@ -190,21 +115,6 @@ def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair
         if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
             repairs.append(StoreRepair(str(part), revision, str(copy)))
     return repairs
-
-
-def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
-    """Yield the replicas of all services. The last report of an offline node only shows where replicas are."""
-    status = status_of(snapshot)
-    for sid, name in sorted((sid, name) for sid, names in status.replicas.items() for name in names):
-        current = read_current(snapshot, name)
-        reports = {
-            node: report for node in members_of(snapshot) if (report := REPLICAS_REPORT.read(snapshot, node).get(name))
-        }
-        named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
-        for node in sorted({*named, *reports, *(current or ())}):
-            report = reports.get(node) if status.nodes.get(node) in {"online", "maintenance"} else None
-            device, problem = (None, report) if isinstance(report, str) else (report, None)
-            yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
 def accept_loss(cluster: StoreConnection, name: str, node: str) -> None:

@@ -12,19 +12,27 @@ from hacore.api.arguments import get_managed, require_member
 from hacore.api.operation import Operation, queue_command
 from hacore.api.planner import Planner
 from hacore.api.service_config import count_change
-from hacore.api.services import RESTARTABLE_STATES, change, edit_service, find_start_obstacles
+from hacore.api.services import RESTARTABLE_STATES, change, edit_service
 from hacore.api.store_access import StoreConnection, read
 from hacore.documents.schema import Resource, status_of
 from hacore.errors import ArgumentError, RefusedError
-from hacore.explain.cluster_status import StatusWarning, WarningCode
-from hacore.manager.dry_run import Plan, describe_held_starts, find_move_rejection
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import Condition, WarningCode, find_conditions, find_request_warnings
+from hacore.linux.clock import time_of_day_s
+from hacore.manager.dry_run import Plan, find_move_rejection
 from hacore.protocol.requests import Snapshot
+
+START_REFUSALS = frozenset(
+    {WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.STOP_QUEUED, WarningCode.SHUT_DOWN}
+)
+"""The conditions under which the requested state started would not start a service."""
 
 
 def start(cluster: StoreConnection, sid: str) -> Operation:
     """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
-    for obstacle in find_start_obstacles(read(cluster.store), sid):
-        raise RefusedError(obstacle.text)
+    for condition in find_conditions(ClusterView(read(cluster.store), time_of_day_s())):
+        if condition.code in START_REFUSALS and condition.subject in {"", sid}:
+            raise RefusedError(condition.text)
     return change(cluster, sid, state="started")
 
 
@@ -43,8 +51,7 @@ def restart(cluster: StoreConnection, sid: str) -> Operation:
         return count_change(resource, restart=True)
 
     _, resource = edit_service(cluster, sid, request_restart)
-    delay = describe_held_starts(read(cluster.store)).get(sid)
-    warnings = (StatusWarning(WarningCode.WAITS_FOR_NODE_CHECK, sid, delay),) if delay else ()
+    warnings = find_request_warnings(ClusterView(read(cluster.store), time_of_day_s()), {sid: ()})
     goal = partial(goals.restart_progress, sid, resource.restart_version)
     return Operation(cluster, goal, "the restart is still requested", warnings)
 
@@ -98,22 +105,22 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
     return replace(queue_command(cluster, make_command, goals.move_progress(sid, node)), warnings=warnings)
 
 
-def warn_of_doubtful_starts(plan: Plan) -> tuple[StatusWarning, ...]:
+def warn_of_doubtful_starts(plan: Plan) -> tuple[Condition, ...]:
     """Return a warning for each service whose new node has reported to lack something, such as its image."""
-    return tuple(StatusWarning(WarningCode.START_MAY_FAIL, *entry) for entry in plan.doubtful_starts.items())
+    return tuple(Condition(WarningCode.START_MAY_FAIL, *entry) for entry in plan.doubtful_starts.items())
 
 
-def _warn_of_other_node(plan: Plan, sid: str, node: str) -> Iterator[StatusWarning]:
+def _warn_of_other_node(plan: Plan, sid: str, node: str) -> Iterator[Condition]:
     """Yield a warning if the service would move to the node, but not stay there."""
     events = [event for event in plan.events if event.fields.get("sid") == sid]
     if plan.nodes.get(sid) == node or not any(event.fields.get("target") == node for event in events):
         return
     if any(event.kind == "service_recovered" for event in events):
         text = f"the node of {sid} is not online, so {sid} is recovered on {plan.nodes[sid]} instead"
-        yield StatusWarning(WarningCode.RECOVERED_INSTEAD, sid, text)
+        yield Condition(WarningCode.RECOVERED_INSTEAD, sid, text)
     else:
         text = (
             f"{sid} will not stay on {node}, but move to {plan.nodes[sid]}, which is preferred; to change "
             f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`"
         )
-        yield StatusWarning(WarningCode.WILL_NOT_STAY, sid, text)
+        yield Condition(WarningCode.WILL_NOT_STAY, sid, text)

@@ -20,13 +20,7 @@ from hacore.api.operation import Operation, follow
 from hacore.api.service_config import changed_start_settings, configure, count_change
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.config.machine import load_config, state_path
-from hacore.documents.checks import is_unmonitored
-from hacore.documents.node_reports import (
-    CONTAINMENT_REPORT,
-    describe_doubtful_start,
-    describe_obstacle,
-    reports_on_new_service,
-)
+from hacore.documents.node_reports import CONTAINMENT_REPORT, describe_doubtful_start, reports_on_new_service
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.schema import (
     MEMBERS,
@@ -34,25 +28,23 @@ from hacore.documents.schema import (
     STATUS,
     Resource,
     ServiceConfig,
-    commands_of,
-    lrm_of,
     members_of,
     resources_of,
     status_of,
 )
 from hacore.drivers.services.local_host import open_service
 from hacore.errors import RefusedError
-from hacore.evidence.reset import ResetForecast, describe_reset, forecast_reset
-from hacore.explain.cluster_status import StatusWarning
-from hacore.explain.cluster_status import WarningCode as Code
-from hacore.manager.commands import is_shutdown_requested
+from hacore.evidence.reset import ResetForecast, forecast_reset
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import Condition, find_request_warnings
+from hacore.explain.conditions import WarningCode as Code
+from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import (
     UNSTABLE_STATES,
     assign_first_nodes,
     check_absent_elsewhere,
     check_resources,
     check_stable,
-    find_shortages,
     is_search_needed,
 )
 from hacore.protocol.names import check_node, check_sid
@@ -119,7 +111,7 @@ def add(
     the same unit, address or disk as another.
     """
     resource = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options)
-    before, risks = read(cluster.store), tuple[StatusWarning, ...]()
+    before, risks = read(cluster.store), tuple[Condition, ...]()
     if resource.state != "ignored":
         risks = check_new_service(cluster.directory, sid, {**resources_of(before), sid: resource}, members_of(before))
 
@@ -142,7 +134,10 @@ def add(
         edit_service(cluster, sid, lambda _, added: count_change(added, restart=False))
     follow(cluster, partial(goals.examination_progress, sid), min(check_timeout_s, MAX_EXAMINATION_WAIT_S))
     seen = read(cluster.store)
-    warnings += (*risks, *_warn_of_new_service(seen, sid, node))
+    asked = [Code.NOT_MONITORED, Code.RESET_IF_ISOLATED]
+    if sid in status_of(seen).services:
+        asked.append(Code.NODES_UNCHECKED)
+    warnings += (*risks, *find_request_warnings(ClusterView(seen, time_of_day_s()), {sid: asked}))
     isolation = forecast_reset(seen, node) if CONTAINMENT_REPORT.read(seen, node) else None
     goal = partial(goals.request_progress, sid)
     advice = advise_waiting(sid)
@@ -151,7 +146,7 @@ def add(
 
 def check_new_service(
     directory: Path, sid: str, configured: Mapping[str, Resource], nodes: Collection[str]
-) -> tuple[StatusWarning, ...]:
+) -> tuple[Condition, ...]:
     """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service.
 
     ``configured`` has the new service and all others.
@@ -174,7 +169,7 @@ def check_new_service(
         pass  # the service may not be installed here, and each start checks again
     lack = find_missing(home, node, {sid: resource.config}).get(sid)
     texts = {Code.LOCAL_DATA: risk, Code.START_MAY_FAIL: lack and describe_doubtful_start(node, lack)}
-    return tuple(StatusWarning(code, sid, text) for code, text in texts.items() if text)
+    return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
 
 
 def _refuse_coupling(home: Path, node: str, sid: str, configured: Mapping[str, Resource]) -> None:
@@ -207,7 +202,7 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         )
 
 
-def warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[StatusWarning]:
+def warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[Condition]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
     from hacore.drivers.services import ServiceError
     from hacore.drivers.services.local_host import StartedConfigs
@@ -218,34 +213,7 @@ def warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Itera
         started = StartedConfigs(state_path(directory, resource.node)).read(sid)
         if started and (changed := changed_start_settings(started, resource.config)):
             advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
-            yield StatusWarning(Code.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
-
-
-def _warn_of_new_service(snapshot: Snapshot, sid: str, node: str) -> Iterator[StatusWarning]:
-    status = status_of(snapshot)
-    if record := status.services.get(sid):
-        if obstacle := describe_obstacle(sid, record.node, reports_on_new_service(snapshot, status, sid)):
-            yield StatusWarning(Code.MAY_RUN_ELSEWHERE, sid, obstacle)
-        yield from _warn_of_unchecked_nodes(snapshot, sid)
-        if is_unmonitored(lrm_of(snapshot, record.node).health.get(record.request_id, {})):
-            text = f"{sid} is not monitored, because it has no process; run `hacore set {sid} --health-cmd COMMAND`"
-            yield StatusWarning(Code.NOT_MONITORED, sid, text)
-    if shortage := find_shortages(snapshot).get(sid):
-        yield StatusWarning(Code.NO_ROOM, sid, f"{sid} waits for room: {shortage}")
-    if reason := forecast_reset(snapshot, node).vetoes.get(sid):
-        yield StatusWarning(Code.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}; see `hacore doctor` there")
-
-
-def _warn_of_unchecked_nodes(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning]:
-    states = status_of(snapshot).nodes
-    if away := [node for node in members_of(snapshot) if states.get(node) not in {"online", "maintenance"}]:
-        yield warn_of_unchecked(sid, away)
-
-
-def warn_of_unchecked(sid: str, away: list[str]) -> StatusWarning:
-    """Return the warning that nodes which are not online could not search for the service."""
-    text = f"not checked: {', '.join(away)}, not online; make sure that {sid} does not run there"
-    return StatusWarning(Code.NODES_UNCHECKED, sid, text)
+            yield Condition(Code.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
 
 
 def change(cluster: StoreConnection, sid: str, *, restart: bool = False, check: bool = True, **options: Any) -> Change:
@@ -273,9 +241,11 @@ def change(cluster: StoreConnection, sid: str, *, restart: bool = False, check: 
 
     with propose(cluster, sid, make_change) if check else nullcontext():
         before, new = edit_service(cluster, sid, commit)
-    warnings = tuple(find_start_obstacles(before, sid)) if new.state == "started" else ()
+    asked = [Code.STOP_QUEUED] if new.state == "started" else []
     if check and is_search_needed(before, sid, new, describe_service):
-        warnings += tuple(_warn_of_unchecked_nodes(before, sid))
+        asked.append(Code.NODES_UNCHECKED)
+    found = find_request_warnings(ClusterView(read(cluster.store), time_of_day_s()), {sid: asked})
+    warnings = tuple(warning for warning in found if warning.code is not Code.RESTART_NEEDED)  # see start_settings
     record = status_of(before).services.get(sid)
     return Change(
         cluster,
@@ -286,20 +256,6 @@ def change(cluster: StoreConnection, sid: str, *, restart: bool = False, check: 
         start_settings=changed_start_settings(resources_of(before)[sid].config, new.config),
         was_running=record is not None and record.state in RESTARTABLE_STATES,
     )
-
-
-def find_start_obstacles(snapshot: Snapshot, sid: str) -> Iterator[StatusWarning]:
-    """Yield why the requested state started would not start the service."""
-    record = status_of(snapshot).services.get(sid)
-    if record and record.state == "error":
-        advice = f"run `hacore set {sid} --state disabled`, and `hacore start {sid}` when it is stopped"
-        yield StatusWarning(Code.SERVICE_ERROR, sid, f"{sid} is in error; {advice}")
-    elif any(command.text.split()[:2] == ["stop", sid] for command in commands_of(snapshot).queue):
-        advice = f"run `hacore start {sid}` when `hacore status` no longer lists it"
-        yield StatusWarning(Code.STOP_QUEUED, sid, f"a stop of {sid} is still queued; {advice}")
-    elif is_shutdown_requested(snapshot):
-        text = f"the cluster is shut down, so {sid} does not start before the next boot or `hacore shutdown --cancel`"
-        yield StatusWarning(Code.SHUT_DOWN, sid, text)
 
 
 def advise_waiting(sid: str) -> str:

@@ -13,8 +13,8 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import TIMING_NAMES, timing_of
 from hacore.documents.schema import CLUSTER_SETTINGS, SETTINGS, Settings, dump, settings_of
 from hacore.errors import InvalidInputError
-from hacore.explain.cluster_status import StatusWarning, WarningCode
-from hacore.explain.codes import refuse_failures
+from hacore.explain.conditions import Condition, WarningCode
+from hacore.explain.findings import refuse_failures
 from hacore.protocol.requests import JSON, Snapshot
 
 SETTING_TYPES = {
@@ -38,7 +38,7 @@ def change_settings(cluster: StoreConnection, changes: Mapping[str, JSON]) -> Op
     for name, value in changes.items():
         check_setting(name, value)
     changes_timing = any(name.startswith("timing.") for name in changes)
-    warnings: list[StatusWarning] = []
+    warnings: list[Condition] = []
 
     def change(snapshot: Snapshot) -> Settings:
         new = merge_settings(cluster.directory, settings_of(snapshot), changes)
@@ -65,13 +65,13 @@ def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSO
         raise InvalidInputError(str(problem)) from None
 
 
-def check_timing(directory: Path, new: Settings) -> list[StatusWarning]:
+def check_timing(directory: Path, new: Settings) -> list[Condition]:
     """Return the warnings about a new timing. Raises as :func:`change_settings` does."""
     from hacore.api.store_checks import check_corosync
 
     timing_of(new)
     return [
-        StatusWarning(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
+        Condition(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
         for finding in refuse_failures(check_corosync(directory, new))
     ]
 

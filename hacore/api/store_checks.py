@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.api.machine_checks import unless_accepted
-from hacore.api.status_reader import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE, read_health
+from hacore.api.status_reader import read_health
 from hacore.api.store_access import connect_store
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.config.machine import load_config
@@ -29,8 +29,9 @@ from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
 from hacore.drivers.stores.etcd_admin import EtcdMemberSpace
 from hacore.drivers.stores.etcd_connection import read_expiry_s
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.explain.codes import Finding, fail, ok, warn
-from hacore.explain.codes import FindingCode as Code
+from hacore.explain.conditions import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE
+from hacore.explain.findings import Finding, fail, ok, warn
+from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.protocol.requests import Snapshot, Unavailable
@@ -63,16 +64,15 @@ def check_encryption(directory: Path) -> Iterator[Finding]:
         found = fail(Code.ETCD_NO_AUTHENTICATION, text, f'set up users: {advice} = ["no-authentication"]')
         yield unless_accepted("no-authentication", config, found)
     if store.cert:
-        renew = f"renew it, {RENEWAL_ADVICE}"
         try:
             expiry_s = read_expiry_s(*(directory / name for name in (store.ca, store.cert, store.key)))
         except StoreError as problem:
-            yield fail(Code.CERTIFICATE_INVALID, str(problem), renew)
+            yield fail(Code.CERTIFICATE_INVALID, str(problem), RENEWAL_ADVICE)
             return
         left_days = (expiry_s - time_of_day_s()) / 86400
         text = f"{directory / store.cert} expires in {left_days:.0f} days"
         few = left_days < EXPIRY_WARNING_DAYS
-        yield warn(Code.CERTIFICATE_EXPIRING, text, renew) if few else ok("certificate", text)
+        yield warn(Code.CERTIFICATE_EXPIRING, text, RENEWAL_ADVICE) if few else ok("certificate", text)
 
 
 def check_endpoints(directory: Path) -> Iterator[Finding]:
@@ -83,7 +83,8 @@ def check_endpoints(directory: Path) -> Iterator[Finding]:
     fix = "fix this etcd member: losing one more may cost you the quorum (systemctl status etcd)"
     with connect_store(directory) as store:
         health = read_health(store)
-    for member in health.members if health else ():
+    members = health.members if health else ()
+    for member in members:
         if member.problem and member.url not in engine.endpoints:
             yield warn(Code.ETCD_MEMBER_DOWN, f"{member.name}: {member.problem}", fix)
     for url in engine.endpoints:

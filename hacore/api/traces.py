@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from hacore.api.arguments import check_arguments
-from hacore.api.events.waiting import add_present_traces, explain_waiting
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import connect_store, has_cluster, read_unchecked
 from hacore.config.machine import ConfigError, load_config
@@ -17,7 +16,8 @@ from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, StoreError
 from hacore.explain.cluster_history import ClusterHistory, read_history
-from hacore.explain.pending import explain_pending
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.pending import explain_pending, explain_waiting
 from hacore.explain.timeline import Timeline
 from hacore.explain.trace_evidence import LOOKBACK_S, NotInTraceError
 from hacore.explain.why import (
@@ -31,7 +31,6 @@ from hacore.explain.why import (
     find_in_traces,
 )
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import Snapshot
 from hacore.trace.incident_files import find_copies
 from hacore.trace.reader import TraceError, merge_traces, read_traces
 
@@ -70,22 +69,20 @@ class Explainer:
     def waiting(self, sid: str = "") -> Answer:
         """Explain what the service, or else the whole cluster, waits for; with ``places``, at the end of the traces."""
 
-        def read(store: Store) -> tuple[Answer, Snapshot]:
-            unchecked, has_master = StatusReader(self._directory, store).read_documents()
+        def read(store: Store) -> tuple[ClusterView, ClusterHistory]:
+            view = StatusReader(self._directory, store).read_view()
             history = ClusterHistory()
             with suppress(StoreError):
                 history = read_history(store)
-            return explain_waiting(history, unchecked, sid, has_master=has_master), unchecked
+            return view, history
 
         def explain_end(timeline: Timeline) -> Answer:
             return replace(explain_pending(timeline, sid), missing=describe_missing_traces(timeline.missing_nodes))
 
         found = None if self._places else self._ask_store(read)
-        if isinstance(found, NotFoundError):
-            raise found
         if not isinstance(found, tuple):
             return self._answer_from_traces(explain_end, found)
-        return add_present_traces(found[0], self._read_optional_traces(), sid, found[1])
+        return explain_waiting(*found, sid, self._read_optional_traces())
 
     def _explain(self, question: Question, subject: str) -> Answer:
         def read(store: Store) -> tuple[ClusterHistory, Incident]:

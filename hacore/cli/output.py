@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from itertools import repeat
+from itertools import pairwise, repeat
 from typing import Any
 
 import click
@@ -65,12 +65,15 @@ def print_above_bar(text: str) -> None:
 
 
 def field_docs(struct: type) -> dict[str, str]:
-    """Return the docstrings of a class's fields, taken from its source."""
+    """Return the docstrings of a class's fields or an enum's members, taken from its source."""
     (definition,) = ast.parse(inspect.getsource(struct)).body
     assert isinstance(definition, ast.ClassDef)
-    return {
-        above.target.id: " ".join(below.value.value.split())
-        for above, below in zip(definition.body, definition.body[1:], strict=False)
-        if isinstance(above, ast.AnnAssign) and isinstance(above.target, ast.Name)
-        if isinstance(below, ast.Expr) and isinstance(below.value, ast.Constant) and isinstance(below.value.value, str)
-    }
+    docs = {}
+    for above, below in pairwise(definition.body):
+        match above, below:
+            case (
+                ast.AnnAssign(target=ast.Name(id=name)) | ast.Assign(targets=[ast.Name(id=name)]),
+                ast.Expr(value=ast.Constant(value=str(text))),
+            ):
+                docs[name] = " ".join(text.split())
+    return docs

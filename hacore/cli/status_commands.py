@@ -14,13 +14,14 @@ from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
 from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status_warnings import format_age
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.drivers.stores import StoreError
-from hacore.explain.cluster_status import ClusterStatus, MemberStatus, NodeStatus, ReplicaStatus, ServiceStatus
-from hacore.explain.codes import Finding
+from hacore.explain.cluster_status import ClusterStatus
+from hacore.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
+from hacore.explain.conditions import format_age
+from hacore.explain.findings import Finding
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER
 
@@ -159,7 +160,7 @@ def _replica_line(replica: ReplicaStatus) -> tuple[str, ...]:
     return *line, "primary" if device.is_primary else "secondary", link, "I/O suspended" * device.is_suspended
 
 
-def _format_health(checked: ServiceStatus | MemberStatus, was: str) -> str:
+def _format_health(checked: ServiceStatus | PartStatus, was: str) -> str:
     state = "health unknown" if checked.health == "unknown" else checked.health
     return was + ": ".join(filter(None, (state, checked.health_reason))) if state else ""
 

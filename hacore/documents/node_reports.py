@@ -44,7 +44,7 @@ from hacore.documents.schema import (
     settings_of,
     static_stats_of,
 )
-from hacore.protocol.requests import JSON, Busy, Health, Snapshot
+from hacore.protocol.requests import JSON, Health, Snapshot
 from hacore.protocol.timing import Timing, start_pause_s
 
 T = TypeVar("T")
@@ -205,29 +205,6 @@ def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: 
     return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
 
 
-def describe_obstacle(sid: str, node: str, reports: Mapping[str, str]) -> str:
-    """Return why the new service is not started on its node, and what to do; "" if no report prevents it."""
-    found = {
-        answer: ", ".join(reporter for reporter in reports if reports[reporter] == answer)
-        for answer in reports.values()
-    }
-    if "running" in found:
-        where = found["running"]
-        return (
-            f"{sid} already runs on {where}, so it is not started on {node}; stop it on {where}, or run "
-            f"`hacore remove {sid}` and add it with --node {where.partition(',')[0]}"
-        )
-    if "unknown" in found:
-        where = found["unknown"]
-        return (
-            f"{sid} is not started on {node}, because it may run on {where}, where the check failed; see the log of "
-            f"hacore there"
-        )
-    if "" in found:
-        return f"{sid} is not started on {node} before {found['']} has reported whether it runs there"
-    return ""
-
-
 def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
     """Return the reports of the members, the newest last. Raises DocumentError."""
     nodes = sorted(members_of(snapshot), key=lambda node: snapshot[LOAD_REPORT.key(node)].revision)
@@ -361,12 +338,6 @@ def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
     return problem.reason if problem else ""
 
 
-def explain_health(snapshot: Snapshot, record: ServiceRecord) -> str:
-    """Return what :func:`describe_health` does, for a text that has named the service. Raises DocumentError."""
-    parts = lrm_of(snapshot, record.node).health.get(record.request_id, {})
-    return describe_health("it", record.node, summarize_health(parts))
-
-
 def summarize_health(parts: Mapping[str, Health]) -> Health | None:
     """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
     for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
@@ -376,55 +347,6 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
     return None
 
 
-def describe_health(sid: str, node: str, health: Health | None) -> str:
-    """Return what is wrong with the health of a service, or what it waits for; "" if nothing."""
-    texts = {
-        UNHEALTHY: f"{sid} is unhealthy on {node}, so it is restarted",
-        STARTING: f"{sid} has been started on {node}, but has not passed its health check yet",
-        UNKNOWN: f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
-    }
-    return ": ".join(filter(None, (texts[health.state], health.reason))) if health and health.state in texts else ""
-
-
-def describe_failed_move(sid: str, record: ServiceRecord) -> str:
-    """Return why the last move has failed, and what hacore does about it."""
-    reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
-    return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
-
-
 def describe_doubtful_start(node: str, lack: str) -> str:
     """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
     return f"the start on {node} may fail: {lack}"
-
-
-def describe_busy(sid: str, node: str, busy: Busy) -> str:
-    """Return what the requests for a locked service wait for."""
-    if busy.is_in_progress:
-        return f"{sid} is left alone on {node} until its {busy.operation} has ended"
-    advice = busy.advice or "unlock it"
-    return f"{sid} is left alone on {node}, because it has the lock '{busy.operation}'; {advice}"
-
-
-def find_lock(snapshot: Snapshot, sid: str, node: str) -> str:
-    """Return what :func:`describe_busy` does; "" if the service is not locked. Raises DocumentError."""
-    busy = lrm_of(snapshot, node).busy.get(sid)
-    return describe_busy(sid, node, busy) if busy else ""
-
-
-def describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, now_s: float) -> str:
-    """Return what is wrong with the service, and what hacore does about it."""
-    if problem.is_cleanup:
-        return (
-            f"{sid} has failed on {problem.node} and cannot be stopped, so the stop is retried: {problem.reason}; "
-            f"to recover it elsewhere, run `hacore fencing off {problem.node}`"
-        )
-    if problem.next_attempt_at_s is None:
-        return f"{sid} cannot be monitored on {problem.node}, so it is left running and checked again: {problem.reason}"
-    if not problem.has_start_failed:
-        return f"{sid} has failed on {problem.node}, so it is started again: {problem.reason.removeprefix(f'{sid}: ')}"
-    where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [problem.node])
-    wait_s = problem.next_attempt_at_s - now_s
-    when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
-    return (
-        f"{sid} could not be started on {where}; next attempt {when}; last failure on {problem.node}: {problem.reason}"
-    )

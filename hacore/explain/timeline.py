@@ -19,7 +19,7 @@ from hacore.explain.cluster_history import ClusterHistory, Entry, sort_entries
 from hacore.explain.observer import TRANSACTION_EVENTS, DaemonObserver, FiredRows, list_changes
 from hacore.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.protocol.requests import Document, EmitEvent, Read, Request, RowDecision, RowFired, Snapshot, Transact
-from hacore.trace.format import as_recorded, decode_answer
+from hacore.trace.format import decode_answer
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, Traces
 
 LAST_LINES_S = 1.5
@@ -92,12 +92,6 @@ class Timeline:
                     timeline.documents[key] = value, moment
                     timeline.by_document.setdefault(key, []).append(moment)
         return timeline
-
-    @classmethod
-    def of_snapshot(cls, snapshot: Snapshot, at: float) -> Timeline:
-        """Return the timeline of no trace, but of one read of the store, whose line has no place."""
-        fields = {"t": at, "node": "", "request": "Read", "answer": {"Snapshot": as_recorded(snapshot)}}
-        return cls.of(Traces(), MergedTrace((TimedLine(at, Line.of("", "", fields, "")),), {}, ()))
 
     @property
     def end(self) -> float:

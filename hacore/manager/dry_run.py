@@ -62,7 +62,6 @@ from hacore.manager.placement.filters import (
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round import decide
 from hacore.manager.round_state import Event, NodeObservations, RoundState
-from hacore.manager.start_order import describe_waits
 from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Document, Snapshot
 
@@ -265,11 +264,6 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
     return {sid: node for sid, node in better.items() if node in status.failures and node != status.services[sid].node}
 
 
-def describe_delayed_starts(snapshot: Snapshot) -> dict[str, str]:
-    """Return what each delayed start waits for: node checks, else the start order, else room. Raises DocumentError."""
-    return find_shortages(snapshot) | describe_waits(snapshot) | describe_held_starts(snapshot)
-
-
 def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
     """Find the services that stay on a node which they should leave, and explain why."""
     status, stranded, blocked = status_of(snapshot), dict[str, str](), find_blocked_services(snapshot)
@@ -466,16 +460,6 @@ def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
         return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
 
     return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}
-
-
-def explain_admissions(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
-    """Return why services or their changes are held back. Includes conflicts between services that have records."""
-    status, conflicts = status_of(snapshot), find_conflicts(snapshot, describe)
-    texts = {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()}
-    for sid, reason in status.held_back.items():
-        subject = f"the change of {sid}" if sid in status.services else sid
-        texts[sid] = f"{subject} is held back: {conflicts.get(sid, reason)}"
-    return texts
 
 
 def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:

@@ -20,7 +20,9 @@ from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDev
 from hacore.config.store_backends import STORE_ENGINES
 from hacore.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
 from hacore.drivers.watchdogs.watchdog_info import DRIVERS
+from hacore.explain.conditions import Severity, Subject, WarningCode
 from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
+from hacore.explain.findings import FindingCode
 from hacore.lab.diagrams.dot import group_states
 from hacore.lab.diagrams.render import markdown_table
 from hacore.protocol.catalog import TABLES
@@ -39,6 +41,7 @@ def reference_pages() -> dict[str, str]:
         "settings.md": ("Settings", _settings_page()),
         "states.md": ("States", _states_page()),
         "events.md": ("Events", _events_page()),
+        "../codes.md": ("Codes of warnings and findings", _codes_page()),
         "metrics.md": ("Metrics", _metrics_page()),
         "watchdog-drivers.md": ("Watchdog drivers", _watchdog_drivers_page()),
     }
@@ -195,6 +198,48 @@ def _event_severity(name: str) -> str:
         f"{SEVERITY_NAMES[level]} if `to={to}`" for (event, to), level in STATE_SEVERITY.items() if event == name
     )
     return "; ".join(chain(by_state, [SEVERITY_NAMES[EVENTS[name].severity]]))
+
+
+CODES_INTRODUCTION = """\
+Messages may be reworded in any release. Codes keep their name and their meaning, so use codes in scripts and alerts.
+Later releases may add codes.
+
+## Warnings
+
+| where | how |
+|---|---|
+| command line | `hacore status --json`: each entry of `warning_details` has `code`, `subject` and `text` |
+| Prometheus | `hacore_warning{code="service_error",subject="proc:web"}` is 1 while the warning applies |
+| [Python](api.md) | `cluster.status().warnings` and the `warnings` of each operation, with the enum `WarningCode` |
+
+The `text` consists of `problem` and `remedy`, which are fields, too. The subject is empty if the warning concerns the
+whole cluster. `hacore why waiting` and `--wait` give the obstacles as reasons. An operation that adds or changes a
+service returns the warnings about that service.
+"""
+FINDINGS_INTRODUCTION = """\
+## Findings of `hacore doctor`
+
+Each entry of `hacore doctor --json` with the level `warn` or `fail` has a `code`, whose first word is the entry's
+`subject`. A check that passes has the code `null`. In Python, the enum is `FindingCode`.
+"""
+
+
+def _codes_page() -> Iterator[str]:
+    yield CODES_INTRODUCTION
+    yield from _warnings_table(code for code in WarningCode if code.is_warning)
+    yield from ("", "The following codes occur only in the warnings of an operation.", "")
+    yield from _warnings_table(code for code in WarningCode if code.severity is Severity.ADVICE)
+    yield from ("", FINDINGS_INTRODUCTION)
+    meanings = field_docs(FindingCode)
+    yield from markdown_table(("code", "meaning"), ((f"`{code}`", meanings[code.name]) for code in FindingCode))
+
+
+def _warnings_table(codes: Iterable[WarningCode]) -> Iterable[str]:
+    meanings, rows = field_docs(WarningCode), []
+    for code in codes:
+        subject = "" if code.subject is Subject.CLUSTER else code.subject
+        rows.append((f"`{code}`", subject, "yes" if code.is_waited_for else "", meanings[code.name]))
+    return markdown_table(("code", "subject", "obstacle", "meaning"), rows)
 
 
 def _metrics_page() -> Iterable[str]:

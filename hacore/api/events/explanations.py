@@ -10,10 +10,9 @@ from math import inf
 from typing import NamedTuple
 
 from hacore.api.events.index import RecentEvent, TraceSummary
-from hacore.api.events.waiting import add_present_traces, explain_waiting
 from hacore.api.status_reader import ClusterMonitor
 from hacore.explain.cluster_history import Entry
-from hacore.explain.pending import explain_pending
+from hacore.explain.pending import explain_pending, explain_waiting
 from hacore.explain.timeline import Timeline
 from hacore.explain.trace_evidence import LOOKBACK_S, NotInTraceError
 from hacore.explain.why import Answer, Incident, Question, describe_alone, explain, list_incidents, list_resets
@@ -108,11 +107,10 @@ def explain_present(summary: TraceSummary, sid: str) -> Explanation:
 
 def explain_stored_present(summary: TraceSummary, monitor: ClusterMonitor, sid: str) -> Explanation:
     """Explain the same from the store, and add what the traces show. Raises StoreError or NotFoundError."""
-    (unchecked, has_master), traces = monitor.documents(), None
-    answer = explain_waiting(summary.history, unchecked, sid, has_master=has_master)
+    view, traces = monitor.view(), None
     with suppress(TraceError, OSError):
         traces = _load_end(summary)
-    return Explanation(f"why waiting {sid}", add_present_traces(answer, traces, sid, unchecked))
+    return Explanation(f"why waiting {sid}", explain_waiting(view, summary.history, sid, traces))
 
 
 def _load_end(summary: TraceSummary) -> Timeline:

@@ -14,13 +14,11 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from hacore.api.doctor import run_checks
-from hacore.api.status_reader import get_node_state
 from hacore.api.store_access import connect_store, read
 from hacore.config.credentials import ETCD_DIRECTORY, MEMBER_NAME
 from hacore.config.directory import OPERATOR_TIMEOUT_S, POLL_INTERVAL_S
 from hacore.config.machine import SYSTEM_DIRECTORY, load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import status_of
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_admin import EtcdAdmin
@@ -28,9 +26,10 @@ from hacore.drivers.stores.etcd_connection import TlsFiles
 from hacore.drivers.watchdogs import watchdog_info
 from hacore.drivers.watchdogs.watchdog_device import choose_default, is_trusted
 from hacore.errors import OperationFailedError, RefusedError, StoreError
-from hacore.explain.codes import Finding, FindingCode
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.findings import Finding, FindingCode
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_file
-from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.protocol.requests import Snapshot
 
 MODULE_FILE = Path("/etc/systemd/system/hacore.service.d/watchdog.conf")
@@ -284,5 +283,5 @@ def summarise(directory: Path, etcd_members: list[str]) -> Setup:
 def _is_online(directory: Path, node: str) -> bool:
     with suppress(StoreError), connect_store(directory) as store:
         snapshot = read(store)
-        return get_node_state(snapshot, status_of(snapshot), node) in HEALTHY_NODE_STATES
+        return ClusterView(snapshot, time_of_day_s()).is_online(node)
     return False

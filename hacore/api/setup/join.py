@@ -33,7 +33,7 @@ from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.template import format_config, format_witness_config, write_config
 from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
-from hacore.explain.codes import refuse_failures
+from hacore.explain.findings import refuse_failures
 from hacore.linux.peer_socket import find_addresses
 
 REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"

@@ -6,12 +6,14 @@ from typing import Any, cast
 
 import pytest
 
-from hacore.api.status_reader import build_status
 from hacore.documents.schema import SETTINGS
-from hacore.explain.cluster_status import ClusterStatus, LocalPower, WarningCode
+from hacore.explain.cluster_status import ClusterStatus, build_status
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import WarningCode
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import ClusterControls
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -39,7 +41,7 @@ class GuestCluster(SimulatedCluster):
             self.operator.run_command(command.format(self.sid), cast(ClusterControls, None))  # none needs hardware
 
     def read_status(self) -> ClusterStatus:
-        return build_status(self.sim.store.read(("",)), LocalPower({}), has_master=True)
+        return build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
 
     def list_codes(self) -> list[WarningCode]:
         return [warning.code for warning in self.read_status().warnings]

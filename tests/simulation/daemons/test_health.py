@@ -5,16 +5,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.api.status_reader import build_status
 from hacore.documents.schema import RULES, Resource, lrm_key
-from hacore.explain.cluster_status import LocalPower, ServiceStatus
-from hacore.explain.pending import explain_pending
-from hacore.explain.timeline import Timeline
+from hacore.explain.cluster_history import ClusterHistory
+from hacore.explain.cluster_status import build_status
+from hacore.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.explain.pending import explain_waiting
 from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.checker import check_merged
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import Snapshot
 from hacore.protocol.timing import Timing
 from hacore.trace.reader import merge_traces
@@ -35,7 +36,7 @@ class Cluster(SimulatedCluster):
         return Snapshot(dict(self.sim.store.documents), self.sim.store.revision)
 
     def show(self, sid: str) -> ServiceStatus:
-        return build_status(self.snapshot, LocalPower({}), has_master=True).services[sid]
+        return build_status(ClusterView(self.snapshot, time_of_day_s())).services[sid]
 
     def wait_for_health(self, sid: str, health: str | None, within_s: float = 20) -> None:
         for _ in range(int(within_s * 5)):
@@ -132,7 +133,7 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.operator.configure("ct:3", Resource("n3"))
     cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
     assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
-    answer = explain_pending(Timeline.of_snapshot(cluster.snapshot, 0), "ct:2")
+    answer = explain_waiting(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2", None)
     assert "has not passed its health check yet: timed out" in answer.short
     cluster.operator.request("ct:2", "stopped")
     cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")

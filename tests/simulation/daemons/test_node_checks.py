@@ -8,13 +8,14 @@ from typing import Any
 import pytest
 
 from hacore.api.planner import Planner
-from hacore.api.status_reader import build_status
 from hacore.documents.node_reports import CHECKS_REPORT
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_status import ClusterStatus, LocalPower
+from hacore.explain.cluster_status import ClusterStatus, build_status
+from hacore.explain.cluster_view import ClusterView
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess
+from hacore.linux.clock import time_of_day_s
 from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol.requests import Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
@@ -57,7 +58,7 @@ class CheckedCluster(SimulatedCluster):
         self.assert_never(duration_s, lambda: bool(self.actions))
 
     def read_status(self) -> ClusterStatus:
-        return build_status(self.sim.store.read(("",)), LocalPower({}), has_master=True)
+        return build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
 
     def list_warnings(self, code: str) -> list[str]:
         return [warning.text for warning in self.read_status().warnings if warning.code == code]

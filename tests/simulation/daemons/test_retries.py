@@ -8,11 +8,13 @@ from typing import Any
 
 import pytest
 
-from hacore.api.status_reader import build_status
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_status import WarningCode
+from hacore.explain.cluster_status import build_status
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import WarningCode
 from hacore.lab.sim.node_state import SimProcess
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import Migrate, Request, Start, Stop
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -47,7 +49,7 @@ class ObservedCluster(SimulatedCluster):
         assert pauses_s[-1] >= self.sim.timing.max_start_pause_s
 
     def find_warning(self, code: WarningCode) -> str:
-        status = build_status(self.sim.store.read(("",)), None, has_master=True)
+        status = build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
         return next((warning.text for warning in status.warnings if warning.code == code), "")
 
 

@@ -387,22 +387,29 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
     "nothing": (lambda _: None, 2.0, "", "the cluster waits for nothing.", ""),
     "a fence": (
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        " s ago; vm:2 on n2: requested started, now in state fence",
+        " s ago; n2 is being fenced ... vm:2 on n2: requested started, now in state fence",
         "last seen online longer ago than the offline delay",
     ),
     "extensions": (lose_store("n2"), 6.0, "vm:2", "none fails over, while its peers extend its lease", ""),
     "the last extension": (lose_store("n2"), 25.0, "vm:2", "allows no failover for another", "killed vm:2"),
-    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "lists no running node, only n2 and n3", "fencing confirm n2"),
+    "a listed node": (
+        lose_listed_nodes,
+        30.0,
+        "vm:2",
+        "lists no running node, only n2 and n3 ... fencing confirm n2",
+        "",
+    ),
     "a place": (
         lose_node_without_spare,
         25.0,
         "vm:2",
-        "in state recovery",
-        "vm:2 cannot run on n3: a strict rule does not allow vm:2 on n3",
+        "in state recovery ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
+        "from fence to recovery",
     ),
     "a place during maintenance": (
-        *(maintain_without_spare, 25.0, "", "vm:2 on n2: must move, because its node is in maintenance"),
-        "vm:2 cannot run on n3: a strict rule does not allow vm:2 on n3",
+        *(maintain_without_spare, 25.0, ""),
+        "a strict rule does not allow vm:2 on n1, n3 ... the maintenance of n2 waits for vm:2 to leave",
+        "",
     ),
     "an operator": (fail_stop, 30.0, "vm:2", "in state error", "stop failed: vm:2 on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop", "busy with vm:2 for 4."),
@@ -411,12 +418,13 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
         "the LRM of n2 was stopped 1.",
         "requests release for a restart",
     ),
-    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "n2 lost its power", "hacore fencing confirm n2"),
+    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "n2 lost its power ... hacore fencing confirm n2", ""),
     "a reboot": (
-        *(reboot_without_return, 20.0, "vm:2", "n2 was shut down cleanly"),
-        "vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return in time",
+        *(reboot_without_return, 20.0, "vm:2"),
+        "n2 was shut down cleanly ... vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",
+        "",
     ),
-    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "the cluster is disarmed until it is armed", ""),
+    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "the cluster is disarmed ... until `hacore arm`", ""),
     "a master": (stop_all_crms, 20.0, "", "there is no master: all CRMs were stopped", ""),
     "a master, after a power loss": (
         combine(stop_all_crms, lambda sim: sim.schedule(3.0, lambda: sim.power_off("n2", "power"))),
@@ -441,7 +449,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
 def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, sid, short, then = PENDING_CASES[case]
     answer = explain_pending(simulate(tmp_path, action, seconds), sid)
-    assert short in answer.short
+    assert all(part in answer.short for part in short.split(" ... ")), answer.short
     assert then in " ".join(sentence.text for sentence in answer.then)
     assert "multiplexer" not in answer.short
     assert_lines_exist(answer)
@@ -512,7 +520,7 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
 
 def test_request_waits_for_a_backup(tmp_path: Path) -> None:
     simulate(tmp_path, lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")))
-    assert "vm:2 is left alone on n2 until" in run_why("waiting", "vm:2", "--trace", tmp_path).output
+    assert "vm:2 is left alone on n2 until" in " ".join(run_why("waiting", "vm:2", "--trace", tmp_path).output.split())
 
 
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:

@@ -13,13 +13,14 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore import Cluster
-from hacore.api.events.waiting import explain_waiting
 from hacore.api.store_access import connect_store, read_unchecked
 from hacore.api.traces import Explainer
 from hacore.cli import main
 from hacore.documents.schema import STATUS, Resource
 from hacore.errors import NotFoundError
 from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory, append, read_history
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.pending import explain_waiting
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import Answer, Question
 from hacore.lab.sim.operators import Operator
@@ -253,8 +254,8 @@ def test_waiting_is_explained_from_the_documents(tmp_path: Path) -> None:
         documents = read_unchecked(store)
 
     def explain(sid: str, *, has_master: bool = True) -> str:
-        return explain_waiting(ClusterHistory(), documents, sid, has_master=has_master).short
+        return explain_waiting(ClusterView(documents, 0.0, has_master), ClusterHistory(), sid, None).short
 
     assert explain("vm:1") == "vm:1 waits for nothing: it runs on n1."
-    assert explain("vm:2").startswith("vm:2 waits: vm:2 on n2: requested started, now in state fence")
+    assert "vm:2 on n2: requested started, now in state fence" in explain("vm:2")
     assert "is master, but does not renew its lock" in explain("vm:1", has_master=False)

@@ -28,7 +28,9 @@ def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
-    assert stop_progress(WEB, cluster.snapshot()).text.endswith("(it may still run): no route")
+    text = stop_progress(WEB, cluster.snapshot()).text
+    assert "(it may still run)" in text
+    assert text.endswith("on n1: no route")
 
 
 @pytest.mark.parametrize(("node", "done"), [("n2", True), ("n3", False)])

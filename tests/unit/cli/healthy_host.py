@@ -9,13 +9,14 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.api import machine_checks
+from hacore.api.status_reader import StatusReader
 from hacore.api.watchdog_checks import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import RESOURCES, SETTINGS
+from hacore.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.drivers.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster
 
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
@@ -50,6 +51,9 @@ class HealthyHost:
         patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
+        running = {"state": "started", "node": "node2", "request_id": "1", "running": True}
+        cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"unit:web": running}})
+        patch.setattr(StatusReader, "_watch_master", lambda _: (cluster.snapshot(), True))
 
     def write(self, config: str) -> None:
         (self.directory / CONFIG_NAME).write_text(config)

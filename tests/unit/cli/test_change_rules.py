@@ -1,8 +1,9 @@
 """`hacore document` follows the rules of the other commands, and `status` and `doctor` explain conflicts."""
 
+import json
+
 import pytest
 
-from hacore.api.doctor import _check_documents
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
 SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}
@@ -56,7 +57,9 @@ def test_conflict_is_explained_and_blocks_only_the_newcomer(cluster: FakeCluster
     settle(cluster)
     problem = "group:a is held back: unit:web manages web.service already"
     assert problem in cluster.run("status").stdout
-    assert problem in str(list(_check_documents(cluster.directory, cluster.snapshot(), 0.0)))
+    (cluster.directory / "events.jsonl").touch()
+    findings = json.loads(cluster.run("doctor", "--json").stdout)
+    assert [problem in finding["text"] for finding in findings if finding["code"] == "conflict_not_admitted"] == [True]
     cluster.run_ok("set", "unit:web", "--stop-timeout", "5")
     cluster.run_ok("set", "group:a", "--set", "a.unit=free.service")
     settle(cluster)

@@ -1,23 +1,18 @@
 """hacore status."""
 
-import re
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from enum import StrEnum
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from hacore.api import status_reader
 from hacore.api.cluster import Cluster
-from hacore.api.status_warnings import format_age
 from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
-from hacore.explain.cluster_status import WarningCode
-from hacore.explain.codes import FindingCode
+from hacore.explain.conditions import format_age
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Problem
@@ -75,12 +70,6 @@ def read_warnings(cluster: FakeCluster) -> list[tuple[str, str]]:
             (warning.code, warning.subject)
             for warning in status_reader.StatusReader(cluster.directory, connection.store).read().warnings
         ]
-
-
-@pytest.mark.parametrize(("section", "codes"), [(1, WarningCode), (2, FindingCode)])
-def test_codes_are_the_documented_ones(section: int, codes: type[StrEnum]) -> None:
-    page = (Path(__file__).parents[3] / "docs/codes.md").read_text()
-    assert re.findall(r"^\| `(\w+)` ", page.split("\n## ")[section], re.MULTILINE) == list(codes)
 
 
 def test_fresh_cluster(cluster: FakeCluster) -> None:
@@ -180,11 +169,19 @@ def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster
         (
             {"failed_nodes": ["node1"]},
             {},
-            "proc:a could not be started on node1; next attempt now; last failure on node2",
+            "proc:a could not be started on node1; last failure on node2: no space left; next attempt now",
         ),
         ({}, {}, "proc:a has failed on node2, so it is started again: no space left"),
-        ({}, {"tries": 9}, "proc:a could not be started on node2; next attempt in "),
-        ({"failed_cycles": 9}, {}, "proc:a could not be started on any node; next attempt in "),
+        (
+            {},
+            {"tries": 9},
+            "proc:a could not be started on node2; last failure on node2: no space left; next attempt in ",
+        ),
+        (
+            {"failed_cycles": 9},
+            {},
+            "proc:a could not be started on any node; last failure on node2: no space left; next attempt in ",
+        ),
         (
             {"running": True},
             {"outcome": "unknown"},
@@ -290,7 +287,7 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     assert not busy_cluster.run_json("status")["master"]["active"]
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
-    assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; no services are")
+    assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; node2 is master")
     assert "master was node2, token 7" in lines
     assert "service proc:a was started, running node1 requested started no health check" in lines
     assert sum("no master" in line for line in lines) == 1

@@ -1,0 +1,693 @@
+"""What is wrong with the cluster now, or in progress: the one list of conditions.
+
+:func:`find_conditions` computes the list from a :class:`ClusterView`, with one function per subject. ``status``,
+``why waiting``, ``--wait``, ``doctor``, the warnings after a change, the metrics and the status page only filter that
+list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
+
+To add a condition, declare its code and yield it from the function of its subject: see "A new warning" in
+CONTRIBUTING.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, StrEnum, auto
+from typing import TYPE_CHECKING, Self
+
+from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
+from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, describe_doubtful_start
+from hacore.documents.schema import UNREADABLE, format_memory, members_of
+from hacore.evidence.reset import describe_reset, forecast_reset
+from hacore.explain.cluster_view import (
+    ClusterView,
+    InvalidDocument,
+    NodeStatus,
+    ReplicaStatus,
+    SecondCopy,
+    ServiceStatus,
+)
+from hacore.manager.commands import is_shutdown_requested
+from hacore.manager.node_lifecycle import TimingChange, advise_refused_machine
+from hacore.manager.placement.filters import ROOM
+from hacore.protocol.tables.service_table import SERVICE
+
+if TYPE_CHECKING:
+    from hacore.drivers.stores.etcd_admin import EtcdHealth
+
+COPY_WARNING_S = 86400.0
+"""For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
+EXPIRY_WARNING_DAYS = 60
+RENEWAL_ADVICE = "renew it, on the machine that made it: hacore init --tls --rotate certificates"
+OFFLINE_STATES = frozenset({"unknown", "gone"})
+
+
+class Subject(StrEnum):
+    """What the ``subject`` of a condition names."""
+
+    CLUSTER = "cluster"
+    """The subject is empty."""
+    DOCUMENT = "document"
+    ETCD_MEMBER = "etcd member"
+    CERTIFICATE = "etcd member or file"
+    RULE = "rule"
+    NODE = "node"
+    SERVICE = "service"
+
+
+class Severity(Enum):
+    """What a condition means for an operator. It decides which commands show the condition."""
+
+    OUTDATED = auto()
+    """An obstacle for everything: all states are only the last known ones."""
+    OBSTACLE = auto()
+    """A warning that also keeps its subject waiting."""
+    WARNING = auto()
+    """It may need attention, but nothing waits for it."""
+    DELAY = auto()
+    """No warning, but a reason for waiting: a normal step, or a detail of an obstacle."""
+    ADVICE = auto()
+    """It matters only for certain requests, which ask for its code or construct the condition themselves."""
+
+
+class WarningCode(StrEnum):
+    """The stable name of a condition, with its subject, severity and meaning. docs/codes.md is generated from this."""
+
+    subject: Subject
+    severity: Severity
+
+    def __new__(cls, value: str, subject: Subject = Subject.CLUSTER, severity: Severity = Severity.WARNING) -> Self:
+        code = str.__new__(cls, value)
+        code._value_, code.subject, code.severity = value, subject, severity
+        return code
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether ``status`` shows it, and so do ``doctor``, the metrics and the status page."""
+        return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.WARNING}
+
+    @property
+    def is_waited_for(self) -> bool:
+        """Whether ``why waiting`` and ``--wait`` give it as a reason."""
+        return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.DELAY}
+
+    LOCAL_CLUSTER_STOPPED = auto(), Subject.CLUSTER, Severity.OUTDATED
+    """The local cluster is not running, so the states are the last known ones."""
+    NO_ACTIVE_MASTER = auto(), Subject.CLUSTER, Severity.OUTDATED
+    """No master renews its lock. The states are the last known ones, and no service is recovered."""
+    DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """No service is started, stopped or recovered until `hacore arm`."""
+    SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """All services are stopped by `hacore shutdown`, until the next boot or `hacore shutdown --cancel`."""
+    TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """A change of the timing has not reached all nodes yet."""
+    INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.WARNING
+    """A part of the document cannot be used."""
+    ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member does not answer, or reaches no leader."""
+    CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
+    """The certificate of an etcd member, or of this machine, expires within 60 days."""
+    RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING
+    """The rule cannot be followed."""
+    MACHINE_REFUSED = auto(), Subject.NODE, Severity.WARNING
+    """Another machine has tried to run as the node."""
+    NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node is being fenced."""
+    NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
+    """The node writes no heartbeat."""
+    NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
+    """Maintenance is requested, or has begun."""
+    NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
+    """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
+    NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
+    """A node check fails on the node, or cannot be run there."""
+    LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node cannot renew its lock, and other nodes extend its lease."""
+    LEASE_NOT_EXTENDED = auto(), Subject.NODE, Severity.WARNING
+    """Other leases are extended, but not this one, so the node's services may be down."""
+    ALL_NODES_NEEDED = auto(), Subject.CLUSTER, Severity.WARNING
+    """A lease is extended. Do not stop any node."""
+    SECOND_COPY_STUCK = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy runs and cannot be stopped. Stop the copy, or power its node off."""
+    SECOND_COPY_RUNNING = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy runs, and is being stopped."""
+    SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy has run within the last day. Check the service's data."""
+    REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
+    """Both [replicas](resources.md#replicated-data) were written independently. Discard the outdated one."""
+    REPLICA_UNSAFE = auto(), Subject.SERVICE, Severity.WARNING
+    """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
+    REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
+    """Reads and writes wait, because a node has lost its peer and has no claim yet."""
+    REPLICA_RESYNCING = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica is being resynchronised."""
+    REPLICA_DISCONNECTED = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica is not connected to its peer, or cannot be inspected."""
+    REPLICA_OUTDATED = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica may lack confirmed writes, so the service cannot start on its node."""
+    SERVICE_CONFLICT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The master does not admit the service, or its change."""
+    SERVICE_UNREADABLE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The configuration or the record is invalid, so the service is left alone."""
+    SERVICE_UNPROCESSED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """No master has processed the service yet."""
+    SERVICE_ERROR = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is in the state `error`, and is not managed."""
+    SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service could not be started or monitored."""
+    SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service or a part of it has failed its health check, and is restarted."""
+    HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A health check cannot be run."""
+    STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is disabled, but could not be stopped."""
+    LOCATION_UNCERTAIN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service may run on either node of a live move."""
+    LAST_FAILURE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The reason why the last operation has failed."""
+    WAITS_FOR_FENCING = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is recovered when its node is fenced."""
+    NO_RECOVERY_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """No allowed node is online."""
+    NO_ROOM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """It cannot start or leave its node, because too little memory is free."""
+    STOPPED_FOR_REBOOT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service starts elsewhere unless its node returns in time."""
+    SERVICE_FROZEN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not managed until its LRM is active again."""
+    NO_SUCH_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The node of a new service is not a member of the cluster."""
+    WAITS_FOR_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The node of a new service is offline."""
+    MAY_RUN_ELSEWHERE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A new service is not started until the other nodes report its absence."""
+    WAITS_FOR_NODE_CHECK = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not started or restarted until a node passes its checks."""
+    WAITS_FOR_REPLICA = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not recovered, because no online node has a current replica."""
+    WAITS_FOR_START_ORDER = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service waits for another service."""
+    WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A request waits for an operation outside hacore, such as a backup."""
+    SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service has a lock that no running operation holds, so it is left alone."""
+    MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service should leave its node, and the last attempt has failed."""
+    RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service returns to its preferred node later, because that node has failed recently."""
+    RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
+    """The service runs with an old configuration."""
+    BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The maintenance of a node waits for the service to leave."""
+    NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
+    RESET_IF_ISOLATED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`: the service is declared safe to kill, but a finding vetoes that: its node is reset if it is isolated."""
+    LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `apply`: the service has data on one node only, so its recovery fails or loses data."""
+    STOP_QUEUED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`change`: a queued stop will override the requested state `started`."""
+    WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
+    """`migrate`, `relocate`: the service will move on to a preferred node."""
+    RECOVERED_INSTEAD = auto(), Subject.SERVICE, Severity.ADVICE
+    """`migrate`, `relocate`: the service's node is lost, so the service is recovered on another node."""
+    NOT_MONITORED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`: a unit of the service has no process, so only a health check would notice its failure."""
+    START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `apply`, `migrate`, `relocate`, `node-maintenance`: the node lacks something, such as the image."""
+    COROSYNC_TIMING = auto(), Subject.CLUSTER, Severity.ADVICE
+    """`change_settings`: the timing leaves little margin for corosync's timeouts, or could not be compared with
+    them."""
+    NEEDED_FOR_QUORUM = auto(), Subject.NODE, Severity.ADVICE
+    """`enable_maintenance`: etcd loses its quorum if the node is switched off."""
+    NODES_DIFFER = auto(), Subject.CLUSTER, Severity.ADVICE
+    """`apply`: the file names other nodes than the cluster has."""
+    DECISIONS_BLOCKED = auto(), Subject.CLUSTER, Severity.DELAY
+    """Nothing is decided until an invalid document is repaired."""
+    IN_TRANSITION = auto(), Subject.SERVICE, Severity.DELAY
+    """The service is not in its requested state."""
+    NODE_UNRESPONSIVE = auto(), Subject.SERVICE, Severity.DELAY
+    """The service's node is not online, and not marked for fencing yet."""
+    NODE_UNSUITABLE = auto(), Subject.SERVICE, Severity.DELAY
+    """The service needs another node, and these nodes cannot take it."""
+    HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    """The service has not passed its health check since its start."""
+    OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
+    """An operation outside hacore has locked the service, and no request waits for it."""
+
+
+@dataclass(frozen=True)
+class Condition:
+    """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
+
+    code: WarningCode
+    subject: str
+    """The name of what the code declares, such as a node or a service; "" for the whole cluster."""
+    problem: str
+    """What is the case, in words that name the subject. ``--wait`` prints each change, so it has no countdown."""
+    remedy: str = ""
+    """What an operator can do, or what comes next."""
+    text: str = field(init=False)
+    """The problem and the remedy."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "text", f"{self.problem}; {self.remedy}" if self.remedy else self.problem)
+
+    def is_about(self, kind: Subject, name: str) -> bool:
+        return self.code.subject is kind and self.subject == name
+
+
+def find_conditions(view: ClusterView) -> Iterator[Condition]:
+    """Yield all conditions, beginning with the reason why the states are outdated."""
+    yield from _check_cluster(view)
+    for copy in view.second_copies:
+        yield from _check_second_copy(view, copy)
+    for replica in view.replicas:
+        yield from _check_replica(replica)
+    yield from map(describe_invalid_document, view.invalid)
+    for name, node in view.nodes.items():
+        yield from _check_node(view, name, node)
+    yield from _check_rules(view)
+    for sid, service in view.services.items():
+        yield from _check_service(view, sid, service)
+    yield from _check_node_reports(view)
+    yield from _check_leases(view)
+    if view.etcd:
+        yield from _check_etcd(view.etcd, view.time_of_day_s)
+
+
+def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
+    """Return what a service waits for, or with "" the cluster: the most general conditions first.
+
+    The conditions of the cluster and of the service's node count only if the service has an obstacle of its own.
+    """
+    waited_for = [condition for condition in find_conditions(view) if condition.code.is_waited_for]
+    outdated = [condition for condition in waited_for if condition.code.severity is Severity.OUTDATED]
+    if blocked := [condition for condition in waited_for if condition.code is WarningCode.DECISIONS_BLOCKED]:
+        return outdated + blocked  # the other conditions would be guesses
+    if not sid:
+        return waited_for
+    own = [condition for condition in waited_for if condition.is_about(Subject.SERVICE, sid)]
+    if not own:
+        return outdated
+    node = view.services[sid].node if sid in view.services else ""
+    general = [
+        condition
+        for condition in waited_for
+        if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
+    ]
+    return general + own
+
+
+def find_request_warnings(view: ClusterView, advice: Mapping[str, Collection[WarningCode]]) -> tuple[Condition, ...]:
+    """Return the warnings about services whose configuration was just written.
+
+    ``advice`` has for each of these services the codes of the advice that matters for the request.
+    """
+    # The daemons have not reacted to the request yet, so these codes do not show that it fails.
+    premature = {WarningCode.SERVICE_UNPROCESSED, WarningCode.STOP_FAILED}
+    is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
+
+    def is_relevant(condition: Condition) -> bool:
+        code = condition.code
+        if code is WarningCode.SHUT_DOWN:
+            return is_start_wanted
+        if code.subject is not Subject.SERVICE or condition.subject not in advice:
+            return False
+        return code in advice[condition.subject] or (code.is_warning and code not in premature)
+
+    return tuple(filter(is_relevant, find_conditions(view)))
+
+
+def format_age(age_s: float) -> str:
+    """Return a duration in its largest unit: "90 s", "5 min", "3 h" or "4 days"."""
+    for unit, unit_s in {"days": 86400, "h": 3600, "min": 60}.items():
+        if age_s >= 2 * unit_s:
+            return f"{age_s / unit_s:.0f} {unit}"
+    return f"{age_s:.0f} s"
+
+
+# --------------------------------------------------------------------------------------------------- the whole cluster
+
+
+def _check_cluster(view: ClusterView) -> Iterator[Condition]:
+    if view.local_cluster is None:
+        problem = "the local cluster is not running, so this is the last known state"
+        yield Condition(WarningCode.LOCAL_CLUSTER_STOPPED, "", problem, "run `hacore local up`")
+    elif view.needs_master and not view.has_master:
+        yield _describe_missing_master(view)
+    for part in view.invalid:
+        if part.blocks:
+            problem = f"the document {part.document} is invalid ({part.reason})"
+            yield Condition(WarningCode.DECISIONS_BLOCKED, "", problem, f"run `{part.repair}`")
+    if disarm := view.manager.disarm:
+        problem = f"the cluster is {disarm.state}: no service is started, stopped or recovered until `hacore arm`"
+        yield Condition(WarningCode.DISARMED, "", problem)
+    if is_shutdown_requested(view.snapshot):
+        problem = "the cluster is shut down: no service runs until the next boot, or until `hacore shutdown --cancel`"
+        yield Condition(WarningCode.SHUT_DOWN, "", problem)
+    if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):
+        yield Condition(WarningCode.TIMING_CHANGE, "", progress)
+
+
+def _describe_missing_master(view: ClusterView) -> Condition:
+    master = view.master
+    age = "" if master.last_seen_s is None else f", {format_age(master.last_seen_s)} old"
+    cause = f"{master.node} is master, but does not renew its lock, so " if master.node else ""
+    effect = "no services are recovered and no commands processed"
+    problem = f"no master is active: this is the last known state{age}; {cause}{effect}"
+    return Condition(WarningCode.NO_ACTIVE_MASTER, "", problem, "run `hacore doctor` on the nodes")
+
+
+def describe_invalid_document(part: InvalidDocument) -> Condition:
+    """Return the condition for a part of a document that cannot be used."""
+    place = " ".join(map(str, (part.document, *part.path)))
+    effect = "; until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
+    problem = f"invalid: {place}: {part.reason}{effect}"
+    return Condition(WarningCode.INVALID_DOCUMENT, part.document, problem, f"run `{part.repair}`")
+
+
+def _check_rules(view: ClusterView) -> Iterator[Condition]:
+    for rule, reasons in view.rules.infeasible.items():
+        problem = f"rule {rule} is not followed: {reasons[0]}"
+        yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules check`")
+
+
+def _check_etcd(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
+    """Yield the conditions of etcd's members and certificates."""
+    working = [member.name for member in health.members if not member.problem]
+    needs_all = bool(working) and not health.has_quorum_without(working[:1])
+    effect = f"; the quorum needs all of {', '.join(working)}, so stop none of them" if needs_all else ""
+    for member in health.members:
+        if member.problem:
+            problem = f"etcd's member {member.name} is down ({member.problem}){effect}"
+            yield Condition(WarningCode.ETCD_MEMBER_DOWN, member.name, problem, "see `systemctl status etcd` there")
+    for subject, expiry_s in health.expiry_s.items():
+        left_days = (expiry_s - time_of_day_s) / 86400
+        if left_days < EXPIRY_WARNING_DAYS:
+            name = subject if "/" in subject else f"of etcd's member {subject}"
+            problem = f"the certificate {name} expires in {left_days:.0f} days"
+            yield Condition(WarningCode.CERTIFICATE_EXPIRING, subject, problem, RENEWAL_ADVICE)
+
+
+# --------------------------------------------------------------------------------------------------------------- nodes
+
+
+def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
+    for machine in node.refused_machines:
+        problem = f"another machine has tried to run as {name}, and was refused: {machine}"
+        yield Condition(WarningCode.MACHINE_REFUSED, name, problem, advise_refused_machine(name))
+    if node.state == "fence":
+        yield _describe_fencing(view, name, node)
+    elif node.state in OFFLINE_STATES and node.member:
+        remedy = "if it is powered on, run `hacore doctor` there"
+        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is not online", remedy)
+    elif node.state == "maintenance" or node.maintenance_requested:
+        end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
+    if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
+        declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
+        problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
+        yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore migrate`")
+    for check in node.checks.values():
+        if check.problem and check.state in {"failing", "unknown"}:
+            yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")
+
+
+def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
+    lock = node.lock
+    if not lock.peers or any(map(view.is_online, lock.peers)):
+        problem = f"{name} is being fenced: its services are recovered when its lock has expired"
+        return Condition(WarningCode.NODE_FENCING, name, problem)
+    expiry = f"expires {lock.grace_s:g} s later than usual" if lock.grace_s else "does not expire"
+    if lock.peers == (name,):
+        problem = f"{name} was the last node that ran, so its lock {expiry}"
+    else:
+        problem = f"the lock of {name} {expiry}, because it lists no running node, only {' and '.join(lock.peers)}"
+    remedy = f"switch {' or '.join(lock.peers)} on, or check that {name} is off and run `hacore fencing confirm {name}`"
+    return Condition(WarningCode.NODE_FENCING, name, problem, remedy)
+
+
+def _check_leases(view: ClusterView) -> Iterator[Condition]:
+    if not any(view.extenders.values()):
+        return
+    for node, extenders in view.extenders.items():
+        if extenders:
+            problem = f"{node} cannot renew its lock; {', '.join(extenders)} extend its lease"
+            yield Condition(WarningCode.LEASE_EXTENDED, node, problem)
+        elif node in view.silent_lock_holders:
+            problem = f"the lease of {node} is not extended, so its services may be down"
+            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, f"see `hacore why outage {node}`")
+    problem = "an extended lease needs every node that was online, so do not stop any"
+    yield Condition(WarningCode.ALL_NODES_NEEDED, "", problem, "check the store: `hacore doctor`")
+
+
+# ------------------------------------------------------------------------------------------------------------ services
+
+
+def _check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    yield from _check_transition(view, sid, service)
+    yield from _check_placement(view, sid, service)
+    if service.conflict:
+        yield Condition(WarningCode.SERVICE_CONFLICT, sid, service.conflict)
+    state_obstacles = list(_check_state(view, sid, service))
+    yield from state_obstacles
+    if not state_obstacles:
+        yield from _check_start(view, sid, service)
+    yield from _check_health(sid, service)
+    yield from _check_departure(view, sid, service)
+    yield from _check_request(view, sid, service)
+
+
+def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield in which state a service is that is not as requested."""
+    node, state, requested = service.node, service.state, service.requested
+    is_stopped = state == "stopped" and requested in {"stopped", "disabled"}
+    if state is None or state == UNREADABLE or is_stopped:
+        return
+    if state != "started" or requested != "started" or not service.running:
+        meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
+        now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
+        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: requested {requested or 'nothing'}, {now}")
+    if state == "started" and not view.is_online(node):
+        problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
+        yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
+
+
+def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield why no node takes the service, or starts it."""
+    if service.node_check:
+        yield Condition(WarningCode.WAITS_FOR_NODE_CHECK, sid, service.node_check)
+    if service.replica_wait:
+        yield Condition(WarningCode.WAITS_FOR_REPLICA, sid, service.replica_wait)
+    if service.shortage:
+        step = f"leave {service.node}" if service.state == "started" else "start"
+        remedy = "to make room, run `hacore stop` or `hacore migrate` for another service"
+        yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}: {service.shortage}", remedy)
+    if sid not in view.rejections:
+        return
+    for rejection in view.rejections[sid]:
+        if rejection.filter is not ROOM:
+            problem = f"{sid} cannot run on {', '.join(sorted(rejection.nodes))}: {rejection.reason}"
+            yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
+    for name, node in view.nodes.items():
+        if node.member and node.state != "online":
+            problem = f"{sid} cannot run on {name}, which is in state {node.state or 'unknown'}"
+            yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
+
+
+def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield why the service's state keeps it from being started or moved."""
+    node, state, manager = service.node, service.state, view.manager
+    is_away = node not in view.nodes or view.nodes[node].state in OFFLINE_STATES
+    is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
+    if state == "error":
+        yield _describe_error(sid, service)
+    elif state == UNREADABLE:
+        problem = f"{sid} is left alone, because its configuration or record is invalid"
+        yield Condition(WarningCode.SERVICE_UNREADABLE, sid, problem)
+    elif state == "fence":
+        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, f"{sid} waits for {node} to be fenced")
+    elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
+        problem = f"{sid} cannot be recovered: no allowed node is online"
+        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, f"see `hacore why waiting {sid}`")
+    elif (state, service.outcome) == ("freeze", "success") or (is_start_due and is_away):
+        problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
+        yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
+    elif state == "freeze" and manager.disarm is None:
+        problem = f"{sid} is frozen until the LRM of {node} is active again"
+        remedy = f"if {node} is powered off, run `hacore fencing confirm {node}`" if is_away else ""
+        yield Condition(WarningCode.SERVICE_FROZEN, sid, problem, remedy)
+    elif state is None and service.requested != "ignored" and not service.conflict:
+        yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been processed by a master yet")
+    elif state == "new" and is_away:
+        yield _describe_absent_node(view, sid, service)
+
+
+def _describe_error(sid: str, service: ServiceStatus) -> Condition:
+    advice = f"fix the cause (`hacore why waiting {sid}`), then run"
+    if service.requested == "disabled":
+        problem = f"{sid} is in error and could not be stopped"
+        return Condition(WarningCode.STOP_FAILED, sid, problem, f"{advice} `hacore set {sid} --state stopped`")
+    problem = f"{sid} is in error and not managed"
+    return Condition(WarningCode.SERVICE_ERROR, sid, problem, f"{advice} `hacore set {sid} --state disabled`")
+
+
+def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
+    """Return why a new service is not started on a node that is offline or unknown."""
+    node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
+    if node not in view.nodes:
+        problem = f"{sid} is not started, because {node or 'its node'} is not a node of this cluster"
+        return Condition(WarningCode.NO_SUCH_NODE, sid, problem, f"run {add_again}")
+    command = f"`hacore fencing confirm {node}`" if service.followed else add_again
+    problem = f"{sid} waits for {node}, where it may already run"
+    return Condition(WarningCode.WAITS_FOR_NODE, sid, problem, f"if {node} is off, run {command}")
+
+
+def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
+    busy, failure = service.busy, view.problems.get(sid)
+    is_request_open = service.outcome is None or service.restart == "requested"
+    left_alone = f"{sid} is left alone on {service.node}"
+    if elsewhere := _find_other_instance(sid, service.node, service.found):
+        yield elsewhere
+        if failure:
+            yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, failure.outlook)
+    elif busy and not busy.is_in_progress:
+        problem = f"{left_alone}, because it has the lock '{busy.operation}'"
+        yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
+    elif busy and is_request_open:
+        yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, f"{left_alone} until its {busy.operation} has ended")
+    elif failure:
+        remedies = failure.outlook, f"see `hacore logs {sid}` and `hacore why waiting {sid}`"
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, "; ".join(filter(None, remedies)))
+    elif service.start_order:
+        yield Condition(WarningCode.WAITS_FOR_START_ORDER, sid, service.start_order)
+    elif service.failed_move:
+        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move)
+    elif later := service.returns_to:
+        problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
+        yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
+    if busy and busy.is_in_progress and not is_request_open:
+        yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")
+    if service.restart == "needed" and not service.conflict:
+        problem = f"{sid} still runs with its old configuration"
+        yield Condition(WarningCode.RESTART_NEEDED, sid, problem, f"run `hacore restart {sid}`")
+
+
+def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Condition | None:
+    """Return which report of another node keeps a new service from starting; None if none does."""
+    running, failed, missing = (
+        [reporter for reporter, report in reports.items() if report == answer] for answer in ("running", "unknown", "")
+    )
+    if running:
+        problem = f"{sid} already runs on {', '.join(running)}, so it is not started on {node}"
+        remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
+    elif failed:
+        problem = f"{sid} is not started on {node}, because it may run on {', '.join(failed)}, where the check failed"
+        remedy = "see the log of hacore there"
+    elif missing:
+        problem = f"{sid} is not started on {node} before {', '.join(missing)} has reported whether it runs there"
+        remedy = ""
+    else:
+        return None
+    return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy)
+
+
+def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    node = service.node
+    reason = f": {service.health_reason}" if service.health_reason else ""
+    if service.health == UNHEALTHY:
+        problem = f"{sid} is unhealthy on {node}, so it is restarted{reason}"
+        yield Condition(WarningCode.SERVICE_UNHEALTHY, sid, problem, f"see `hacore logs {sid}`")
+    elif service.health == UNKNOWN:
+        problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed{reason}"
+        yield Condition(WarningCode.HEALTH_UNKNOWN, sid, problem, f"see `hacore config {sid}`")
+    elif service.health == STARTING:
+        problem = f"{sid} has been started on {node}, but has not passed its health check yet{reason}"
+        yield Condition(WarningCode.HEALTH_PENDING, sid, problem)
+
+
+def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the maintenance that waits for the service, and what has become of its stop or move."""
+    node, state = service.node, service.state
+    if state not in {"started", "error", "migrate", "relocate"}:
+        return
+    if state == "error" and service.target:
+        problem = (
+            f"{sid} may run on {node} or {service.target}, because its node was changed during a live move; "
+            "both nodes guard it until it leaves the state error"
+        )
+        yield Condition(WarningCode.LOCATION_UNCERTAIN, sid, problem)
+    if view.get_node_state(node) == "maintenance":
+        problem = f"the maintenance of {node} waits for {sid} to leave"
+        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, f"see `hacore why waiting {sid}`")
+    if state != "started" and service.last_failure and not service.problem:
+        yield Condition(WarningCode.LAST_FAILURE, sid, f"last failure of {sid} on {node}: {service.last_failure}")
+
+
+def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the advice for an operator who has just added or changed the service."""
+    if absent := view.absent_members:
+        problem = f"not checked: {', '.join(absent)}, not online"
+        yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, f"make sure that {sid} does not run there")
+    if service.unmonitored == "no process":
+        problem = f"{sid} is not monitored, because it has no process"
+        yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-cmd COMMAND`")
+    is_stop_queued = any(command.text.split()[:2] == ["stop", sid] for command in view.commands)
+    if is_stop_queued and service.state != "error":
+        remedy = f"run `hacore start {sid}` when `hacore status` no longer lists it"
+        yield Condition(WarningCode.STOP_QUEUED, sid, f"a stop of {sid} is still queued", remedy)
+
+
+def _check_node_reports(view: ClusterView) -> Iterator[Condition]:
+    """Yield what the nodes have found about services: what a start lacks, and what may survive a kill."""
+    snapshot = view.snapshot
+    for node in members_of(snapshot):
+        for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
+            if sid in view.resources and view.rules.allows(sid, node):
+                remedy = f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule"
+                yield Condition(WarningCode.START_MAY_FAIL, sid, describe_doubtful_start(node, lack), remedy)
+        report = CONTAINMENT_REPORT.read(snapshot, node)
+        for sid, reason in forecast_reset(snapshot, node).vetoes.items():
+            remedy = f"accept that: hacore set {sid} --if-isolated reset"
+            if report and sid in report.services and not report.services[sid].survivor:
+                remedy += f"; or, if it writes to no shared storage: hacore set {sid} --no-shared-storage"
+            yield Condition(WarningCode.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}", remedy)
+
+
+def _check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition]:
+    sid, node, age_s = copy.service, copy.node, max(0.0, view.time_of_day_s - copy.at_s)
+    name = f"a second copy of {sid}"
+    if copy.state == "stuck":
+        problem = f"{name} runs on {node} and CANNOT BE STOPPED: {copy.problem or 'the stop was interrupted'}"
+        yield Condition(WarningCode.SECOND_COPY_STUCK, sid, problem, f"stop it there now, or power {node} off")
+    elif copy.may_run:
+        yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
+    elif age_s < COPY_WARNING_S:
+        end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
+        remedy = "check its data, and run `hacore doctor` there for its starter"
+        yield Condition(WarningCode.SECOND_COPY_ENDED, sid, f"{name} {end} {format_age(age_s)} ago", remedy)
+
+
+def _check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
+    sid, name, device = replica.service, f"the replica of {replica.name} on {replica.node}", replica.device
+    if device and device.risk:
+        yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe: {device.risk}")
+    if device and device.is_suspended:
+        problem = f"reads and writes of {name} wait for its peer, or for the store"
+        yield Condition(WarningCode.REPLICA_SUSPENDED, sid, problem, "check the link, and `hacore doctor`")
+    if device and device.link == "split_brain":
+        problem = f"{name} has a split brain, and is not replicated"
+        yield Condition(WarningCode.REPLICA_SPLIT_BRAIN, sid, problem, "discard the data of the outdated replica")
+    elif device and device.link == "resyncing":
+        if not device.is_current:
+            problem = f"{name} is being resynchronised: {device.synced_percent or 0} % done"
+            yield Condition(WarningCode.REPLICA_RESYNCING, sid, problem)
+    elif replica.problem or (device and device.link != "connected"):
+        state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
+        remedy = "check the link, and `hacore doctor` on both nodes"
+        yield Condition(WarningCode.REPLICA_DISCONNECTED, sid, f"{name} {state}", remedy)
+    if not replica.is_current:
+        problem = f"{name} is outdated, so {sid} cannot start there until it is resynchronised"
+        yield Condition(WarningCode.REPLICA_OUTDATED, sid, problem)
