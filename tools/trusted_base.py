@@ -25,18 +25,12 @@ NOT_NEEDED_FOR_SAFETY = {
         "explain.*",
         "trace.*",
         "documents.redaction",
-        "documents.service_problems",
         "reports.*",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
-        "drivers.checks",
-        "linux.load",
+        "drivers.check_runner",
     ),
-    "they serve operators' commands, and no daemon calls them": (
-        "drivers.stores.etcd_admin",
-        "drivers.stores.etcd_health",
-        "drivers.stores.etcd_space",
-    ),
+    "they serve operators' commands, and no daemon calls them": ("drivers.stores.etcd_admin",),
     "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
         "drivers.stores.pmxcfs*",
         "drivers.stores.sqlite",
