@@ -50,13 +50,13 @@ def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Calla
     text = f"{setting.help} Default: {declared.default}." if declared.default != "" else setting.help
     if setting.choices:
         return click.option(f"--{flag}", type=click.Choice(list(setting.choices)), help=text)
-    kind: type | click.ParamType = declared.type
+    kind: Any = declared.type
     if setting.minimum is not None:
         kind = click.IntRange(int(setting.minimum)) if declared.type is int else click.FloatRange(setting.minimum)
     return click.option(f"--{flag}", type=kind, metavar=setting.metavar, help=text)
 
 
-_OPTIONS = (
+_OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
     click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
     click.option(
         "--members",
