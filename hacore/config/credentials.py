@@ -1,7 +1,7 @@
 """A cluster's certificate authority, and the certificates and passwords for etcd and hacore, as one archive per node.
 
     authority = CertificateAuthority.create(now)
-    member = authority.issue(["alpha", "10.0.0.1"], now)     # for the etcd member on alpha
+    server = authority.issue(["alpha", "10.0.0.1"], now)     # for the etcd member on alpha
     client = authority.issue([], now)                        # for hacore there
 
 An authority can be replaced without an interruption. The new one is also signed by the old one, and that certificate is
@@ -181,7 +181,7 @@ Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authori
 ETCD_DIRECTORY = Path("/etc/etcd")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
-MEMBER_NAME = "hacore-etcd-member"
+ETCD_MEMBER_NAME = "hacore-etcd-member"
 """A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
 etcd asks for no password."""
 
@@ -308,7 +308,7 @@ def _certificate_files(
 ) -> Iterator[ArchivedFile]:
     """Yield a node's certificates: that of its etcd member, and that of hacore there."""
     for place, name, pair, owner in (
-        (ETCD_DIRECTORY, "member", authority.issue([*names, MEMBER_NAME], now), "etcd"),
+        (ETCD_DIRECTORY, "member", authority.issue([*names, ETCD_MEMBER_NAME], now), "etcd"),
         (directory, "client", authority.issue([], now), "root"),
     ):
         yield ArchivedFile(place / "ca.pem", authority.trusted(), owner)
@@ -338,4 +338,4 @@ def _unpack(archive: bytes) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
 def _names_in_archive(path: Path) -> list[str]:
     """Return the name and the addresses of the node for which the certificate in its archive was issued."""
     (certificate,) = (content for entry, content in _unpack(path.read_bytes()) if entry.name.endswith("/member.pem"))
-    return [name for name in read_names(certificate) if name != MEMBER_NAME]
+    return [name for name in read_names(certificate) if name != ETCD_MEMBER_NAME]

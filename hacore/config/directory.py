@@ -60,7 +60,7 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
     """Create a cluster in the store that ``directory`` configures; False if there is one already.
 
     The first documents are written in one transaction. A store on this machine is created if it does not exist. If the
-    store does not answer, this retries for ``store_timeout_s``, because its members may still be starting.
+    store does not answer, this retries for ``store_timeout_s``, because etcd may still be starting.
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """

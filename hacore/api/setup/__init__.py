@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeAlias
 
 from hacore.api.doctor import run_checks
 from hacore.api.store_access import connect_store, read
-from hacore.config.credentials import ETCD_DIRECTORY, MEMBER_NAME
+from hacore.config.credentials import ETCD_DIRECTORY, ETCD_MEMBER_NAME
 from hacore.config.directory import OPERATOR_TIMEOUT_S, POLL_INTERVAL_S
 from hacore.config.machine import SYSTEM_DIRECTORY, load_config
 from hacore.config.store_backends import EtcdBackend
@@ -201,7 +201,7 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
             cluster=",".join(f"{peer}={url}" for peer, url in peer_urls.items()),
             state="new" if len(peer_urls) == 1 else "existing",
             files=ETCD_DIRECTORY,
-            member_name=MEMBER_NAME,
+            member_name=ETCD_MEMBER_NAME,
         )
         replace_file(SETTINGS_FILE, (HEADING + settings).encode(), 0o644)
     UNIT_FILE.parent.mkdir(parents=True, exist_ok=True)
