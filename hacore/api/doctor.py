@@ -70,7 +70,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
         yield from store_checks.check_etcd_space(directory)
         return
     if not node:
-        text = f"{path} {'names no node' if path.exists() else 'does not exist'}"
+        text = f"{path} names no node" if path.exists() else f"{path} does not exist"
         fix = "if it is in another directory: hacore -C DIR doctor; otherwise run `hacore create` or `hacore join`"
         yield fail(Code.CONFIG_NO_NODE, text, fix)
         return

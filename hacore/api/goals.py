@@ -307,4 +307,5 @@ def recovery_progress(node: str, snapshot: Snapshot) -> Progress:
     frozen = [sid for sid, record in sorted(records.items()) if record.needs_power_off and record.node == node]
     if not frozen and any((record.state, record.node) == ("fence", node) for record in records.values()):
         return Progress(f"{node} is not yet fenced", done=None)
-    return Progress(f"frozen on {node}: {', '.join(frozen) or 'nothing'}", done=not frozen or None)
+    names = ", ".join(frozen) or "nothing"
+    return Progress(f"frozen on {node}: {names}", done=not frozen or None)

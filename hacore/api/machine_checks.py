@@ -154,7 +154,8 @@ def check_unit(directory: Path, node: str) -> Iterator[Finding]:
         yield ok("unit", "hacore.service is enabled")
     else:
         unit = "hacore" if state else Path(sys.prefix) / "lib/systemd/system/hacore.service"
-        yield warn(Code.UNIT_DISABLED, f"hacore.service is {state or 'missing'}", f"systemctl enable {unit}")
+        text = f"hacore.service is {state}" if state else "hacore.service is missing"
+        yield warn(Code.UNIT_DISABLED, text, f"systemctl enable {unit}")
     if properties.get("NeedDaemonReload") == "yes":
         yield warn(Code.UNIT_CHANGED, "the unit file has changed since systemd read it", "systemctl daemon-reload")
     if properties.get("Delegate") == "no":

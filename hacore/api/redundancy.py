@@ -94,7 +94,8 @@ def check_redundancy(
             on_progress(", ".join(failed))
             known = {sid for loss in losses if {*loss.nodes} < {*failed} for sid in loss.services}
             has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
-            for reason, down in _simulate(start, failed) if has_quorum else [(NO_QUORUM, {*started})]:
+            outcomes = list(_simulate(start, failed)) if has_quorum else [(NO_QUORUM, {*started})]
+            for reason, down in outcomes:
                 if lost := tuple(sid for sid in started if sid in down and sid not in known):
                     losses.append(Loss(failed, lost, reason))
     return Redundancy(started, store_members, tuple(losses), compile_rules(file.rules, file.nodes).infeasible)

@@ -346,7 +346,7 @@ def web(
     check: Path | None,
 ) -> None:
     from hacore.api.status_reader import ClusterMonitor
-    from hacore.web.client_limits import Access, read_password
+    from hacore.web import Access, read_password
     from hacore.web.playback import read_counterexamples
 
     with needs_extra("web"):

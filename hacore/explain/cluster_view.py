@@ -466,8 +466,9 @@ class ClusterView:
 
     @cached_property
     def _lrms(self) -> dict[str, LrmStatus]:
-        placed = (*self.resources.values(), *self.manager.services.values())
-        nodes = {*self.manager.nodes, *(service.node for service in placed)}
+        nodes = {*self.manager.nodes}
+        nodes.update(resource.node for resource in self.resources.values())
+        nodes.update(record.node for record in self.manager.services.values())
         return {node: lrm_of(self.snapshot, node) for node in nodes}
 
     def _explain_admissions(self) -> dict[str, str]:

@@ -11,7 +11,7 @@ CONTRIBUTING.md.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import InitVar, dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import TYPE_CHECKING, Self
 
@@ -247,11 +247,18 @@ class Condition:
     """What is the case, in words that name the subject. ``--wait`` prints each change, so it has no countdown."""
     remedy: str = ""
     """What an operator can do, or what comes next."""
+    refers_to_why: InitVar[bool] = False
+    """Whether the text ends with the advice to run ``hacore why waiting``, which has more details."""
     text: str = field(init=False)
     """The problem and the remedy."""
 
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "text", f"{self.problem}; {self.remedy}" if self.remedy else self.problem)
+    def __post_init__(self, refers_to_why: bool) -> None:
+        reference = f"; see `hacore why waiting {self.subject}`" if refers_to_why else ""
+        object.__setattr__(self, "text", self.describe() + reference)
+
+    def describe(self) -> str:
+        """Return the text without a reference to ``hacore why waiting``."""
+        return f"{self.problem}; {self.remedy}" if self.remedy else self.problem
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name
@@ -468,7 +475,8 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     if state != "started" or requested != "started" or not service.running:
         meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
         now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
-        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: requested {requested or 'nothing'}, {now}")
+        request = f"requested {requested}" if requested else "not configured"
+        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: {request}, {now}")
     if state == "started" and not view.is_online(node):
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
@@ -492,7 +500,8 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
             yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
     for name, node in view.nodes.items():
         if node.member and node.state != "online":
-            problem = f"{sid} cannot run on {name}, which is in state {node.state or 'unknown'}"
+            state = node.state or "unknown"
+            problem = f"{sid} cannot run on {name}, which is in state {state}"
             yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
 
 
@@ -510,7 +519,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.WAITS_FOR_FENCING, sid, f"{sid} waits for {node} to be fenced")
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         problem = f"{sid} cannot be recovered: no allowed node is online"
-        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, f"see `hacore why waiting {sid}`")
+        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, refers_to_why=True)
     elif (state, service.outcome) == ("freeze", "success") or (is_start_due and is_away):
         problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
@@ -525,19 +534,21 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
 
 
 def _describe_error(sid: str, service: ServiceStatus) -> Condition:
-    advice = f"fix the cause (`hacore why waiting {sid}`), then run"
     if service.requested == "disabled":
         problem = f"{sid} is in error and could not be stopped"
-        return Condition(WarningCode.STOP_FAILED, sid, problem, f"{advice} `hacore set {sid} --state stopped`")
+        remedy = f"fix the cause, then run `hacore set {sid} --state stopped` and `hacore set {sid} --state disabled`"
+        return Condition(WarningCode.STOP_FAILED, sid, problem, remedy, refers_to_why=True)
     problem = f"{sid} is in error and not managed"
-    return Condition(WarningCode.SERVICE_ERROR, sid, problem, f"{advice} `hacore set {sid} --state disabled`")
+    remedy = f"fix the cause, then run `hacore set {sid} --state disabled`"
+    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy, refers_to_why=True)
 
 
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
     """Return why a new service is not started on a node that is offline or unknown."""
     node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
     if node not in view.nodes:
-        problem = f"{sid} is not started, because {node or 'its node'} is not a node of this cluster"
+        name = node or "its node"
+        problem = f"{sid} is not started, because {name} is not a node of this cluster"
         return Condition(WarningCode.NO_SUCH_NODE, sid, problem, f"run {add_again}")
     command = f"`hacore fencing confirm {node}`" if service.followed else add_again
     problem = f"{sid} waits for {node}, where it may already run"
@@ -559,8 +570,9 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif busy and is_request_open:
         yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, f"{left_alone} until its {busy.operation} has ended")
     elif failure:
-        remedies = failure.outlook, f"see `hacore logs {sid}` and `hacore why waiting {sid}`"
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, "; ".join(filter(None, remedies)))
+        remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
+        remedy = "; ".join(filter(None, remedies))
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, remedy, refers_to_why=True)
     elif service.start_order:
         yield Condition(WarningCode.WAITS_FOR_START_ORDER, sid, service.start_order)
     elif service.failed_move:
@@ -621,7 +633,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         yield Condition(WarningCode.LOCATION_UNCERTAIN, sid, problem)
     if view.get_node_state(node) == "maintenance":
         problem = f"the maintenance of {node} waits for {sid} to leave"
-        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, f"see `hacore why waiting {sid}`")
+        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, refers_to_why=True)
     if state != "started" and service.last_failure and not service.problem:
         yield Condition(WarningCode.LAST_FAILURE, sid, f"last failure of {sid} on {node}: {service.last_failure}")
 
@@ -660,7 +672,8 @@ def _check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Conditio
     sid, node, age_s = copy.service, copy.node, max(0.0, view.time_of_day_s - copy.at_s)
     name = f"a second copy of {sid}"
     if copy.state == "stuck":
-        problem = f"{name} runs on {node} and CANNOT BE STOPPED: {copy.problem or 'the stop was interrupted'}"
+        reason = copy.problem or "the stop was interrupted"
+        problem = f"{name} runs on {node} and CANNOT BE STOPPED: {reason}"
         yield Condition(WarningCode.SECOND_COPY_STUCK, sid, problem, f"stop it there now, or power {node} off")
     elif copy.may_run:
         yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
@@ -682,7 +695,8 @@ def _check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
         yield Condition(WarningCode.REPLICA_SPLIT_BRAIN, sid, problem, "discard the data of the outdated replica")
     elif device and device.link == "resyncing":
         if not device.is_current:
-            problem = f"{name} is being resynchronised: {device.synced_percent or 0} % done"
+            percent = device.synced_percent or 0
+            problem = f"{name} is being resynchronised: {percent} % done"
             yield Condition(WarningCode.REPLICA_RESYNCING, sid, problem)
     elif replica.problem or (device and device.link != "connected"):
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"

@@ -99,7 +99,7 @@ def _may_hide_services(view: ClusterView) -> bool:
 def _build_answer(view: ClusterView, sid: str, at: float, traced: TracedWait) -> Answer:
     """Return the causes and the obstacles as the summary. Warnings that nothing waits for follow the steps."""
     subject, obstacles = sid or "the cluster", find_obstacles(view, sid)
-    texts = [obstacle.text for obstacle in obstacles] if sid else _abbreviate(obstacles)
+    texts = [obstacle.describe() for obstacle in obstacles] if sid else _abbreviate(obstacles)
     if reasons := [*(cause.text for cause in traced.causes), *texts]:
         short = f"{subject} waits: {'; '.join(reasons)}."
     elif sid:
@@ -154,7 +154,7 @@ def _build_view(timeline: Timeline) -> ClusterView:
 
 def _read_traces(timeline: Timeline, view: ClusterView, sid: str) -> TracedWait:
     """Return what the traces show of the wait of a service, or with "" of the cluster."""
-    absences, causes, steps = _find_absences(timeline), [], []
+    absences, causes, steps = _find_absences(timeline), list[Evidence](), list[Evidence]()
     services = {name: service for name, service in view.services.items() if sid in {"", name} and service.state}
     waiting = {obstacle.subject for obstacle in find_obstacles(view) if obstacle.code.subject is Subject.SERVICE}
     for name, service in services.items():

@@ -15,7 +15,7 @@ from http import HTTPStatus
 from prometheus_client import generate_latest
 from prometheus_client.registry import Collector
 
-from hacore.web.client_limits import Cached
+from hacore.web import Cached
 
 ACCEPT_RETRY_S = 1.0
 CACHE_S = 5.0

@@ -39,7 +39,7 @@ from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.failures import ASSUMPTIONS
 from hacore.explain.wording import format_time
 from hacore.trace.reader import TraceError
-from hacore.web.client_limits import Access, Cached
+from hacore.web import Access, Cached
 from hacore.web.playback import load_diagrams, play_failover
 from model_check.report.playback import Playback
 

@@ -164,3 +164,10 @@ groups:
         annotations:
           summary: "etcd is full, and rejects writes"
           description: "Run: hacore doctor"
+      - alert: HacoreWarningPersists
+        expr: max by (job, code, subject) (hacore_warning) == 1
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "The warning {{ $labels.code }} {{ $labels.subject }} has lasted for an hour"
+          description: "Run: hacore status"

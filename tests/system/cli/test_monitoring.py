@@ -70,14 +70,15 @@ def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     return dict(line.split() for line in lines if not line.startswith("#")) | HEALTHY_MACHINE
 
 
-def make_case(series: Mapping[str, str], query: str, *expected_labels: str) -> dict[str, object]:
-    """Return a test for promtool: after 40 minutes of these series, the query returns 1 for exactly these labels."""
+def make_case(series: Mapping[str, str], query: str, *expected_labels: str, minutes: int = 40) -> dict[str, object]:
+    """Return a test for promtool: after ``minutes`` of these series, the query returns 1 for exactly these labels."""
     named = {name: name.replace("{", '{job="hacore",') if "{" in name else name + '{job="hacore"}' for name in series}
     inputs = [
-        {"series": named[name], "values": f"{value}{'' if '+' in value else '+0'}x40"} for name, value in series.items()
+        {"series": named[name], "values": f"{value}{'' if '+' in value else '+0'}x{minutes}"}
+        for name, value in series.items()
     ]
     samples = [{"labels": labels, "value": 1} for labels in expected_labels]
-    test = {"expr": query, "eval_time": "40m", "exp_samples": samples}
+    test = {"expr": query, "eval_time": f"{minutes}m", "exp_samples": samples}
     return {"interval": "1m", "input_series": inputs, "promql_expr_test": [test]}
 
 
@@ -90,11 +91,14 @@ def run_promtool(directory: Path, cases: list[dict[str, object]]) -> None:
 
 @needs("promtool")
 def test_each_fault_raises_its_alert_and_no_other(healthy: dict[str, str], tmp_path: Path) -> None:
-    assert {alert for alert, _, _ in FAULTS} == set(re.findall(r"alert: Hacore(\w+)", ALERTS.read_text()))
+    alerts = {alert for alert, _, _ in FAULTS} | {"WarningPersists"}
+    assert alerts == set(re.findall(r"alert: Hacore(\w+)", ALERTS.read_text()))
     firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
     cases = [
         make_case(healthy | {name: value}, firing, f'{{alertname="Hacore{alert}"}}') for alert, name, value in FAULTS
     ]
+    any_warning = healthy | {'hacore_warning{code="restart_needed",subject="proc:web"}': "1"}
+    cases.append(make_case(any_warning, firing, '{alertname="HacoreWarningPersists"}', minutes=70))
     run_promtool(tmp_path, [make_case(healthy, firing), *cases])
 
 

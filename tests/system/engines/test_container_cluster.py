@@ -35,12 +35,12 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     cluster.wait_for("the next member", lambda: cluster.find_node("group:all") and a.has_process("^sleep 7777"))
     assert "unexpected exits" not in a.run_ok("hacore status")
 
-    assert "cannot start" not in a.run("hacore doctor").stdout
+    assert "may fail" not in a.run("hacore doctor").stdout
     cluster.b.run_ok(f"{engine} rmi {IMAGE}")
-    finding = f"hacore doctor | grep 'b cannot start container:app.*{engine} pull {IMAGE}'"
+    finding = f"hacore doctor | grep 'the start on b may fail: container:app.*{engine} pull {IMAGE}'"
     assert cluster.b.has(finding)
     cluster.wait_for("the report of the other node", lambda: a.has(finding))
-    assert "a cannot start" not in a.run("hacore doctor").stdout
+    assert "the start on a may fail" not in a.run("hacore doctor").stdout
 
     ready.unlink()
     cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))

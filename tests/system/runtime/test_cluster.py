@@ -1,5 +1,6 @@
 """A cluster of real processes under operator commands and failures of services."""
 
+import json
 import os
 import signal
 import subprocess
@@ -112,10 +113,13 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     def explain() -> str:
         return cluster.run_hacore("why", "waiting", "group:g").stdout
 
+    def read_summary() -> str:
+        return str(json.loads(cluster.run_hacore("why", "waiting", "group:g", "--json").stdout)["short"])
+
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("rules", "add", "late", "group:g", "--after", "proc:absent")
     cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--wait=0")
-    cluster.wait_for("the rule in the first line", lambda: "after proc:absent" in explain().partition("\n")[0])
+    cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in read_summary())
     assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--wait", "0.1").stderr
     cluster.run_ok("rules", "remove", "late")
     cluster.run_ok("start", "group:g", "--wait", str(MAX_WAIT_S / 2))

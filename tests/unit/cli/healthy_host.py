@@ -10,6 +10,7 @@ from click.testing import CliRunner, Result
 
 from hacore.api import machine_checks
 from hacore.api.status_reader import StatusReader
+from hacore.api.store_access import read_unchecked
 from hacore.api.watchdog_checks import WatchdogStatus
 from hacore.cli import main
 from hacore.config.machine import CONFIG_NAME
@@ -53,7 +54,7 @@ class HealthyHost:
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
         running = {"state": "started", "node": "node2", "request_id": "1", "running": True}
         cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"unit:web": running}})
-        patch.setattr(StatusReader, "_watch_master", lambda _: (cluster.snapshot(), True))
+        patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader._store), True))
 
     def write(self, config: str) -> None:
         (self.directory / CONFIG_NAME).write_text(config)

@@ -3,15 +3,28 @@
 import json
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from types import SimpleNamespace
+from typing import NoReturn
 
 import pytest
 
-from hacore.api import machine_checks
+from hacore.api import doctor, machine_checks, store_checks
+from hacore.api.node_queries import PeerStatus
+from hacore.api.status_reader import StatusReader
 from hacore.config.credentials import CertificateAuthority
 from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS
-from hacore.drivers.stores import etcd
+from hacore.config.store_backends import CorosyncError, CorosyncTimeouts, SqliteBackend
+from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.drivers.services.registry import SERVICE_TYPES
+from hacore.drivers.stores import StoreError, etcd
+from hacore.drivers.stores.etcd_admin import EtcdMemberSpace, SpaceReport
+from hacore.drivers.stores.pmxcfs import PmxcfsStore
+from hacore.drivers.stores.pmxcfs_worker import ProcessGroup
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.explain.findings import FindingCode
+from hacore.manager.node_lifecycle import Registration
+from hacore.operations.service import Service
+from hacore.protocol.requests import Snapshot, Unavailable
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.healthy_host import HealthyHost, findings_at
@@ -91,14 +104,19 @@ endpoints = ["http://127.0.0.1:9"]
 LOGIN = 'user = "hacore"\npassword_file = "password"'
 
 
-@pytest.mark.parametrize(
-    ("login", "risk", "code"),
-    [
-        (LOGIN, "plain-http", "etcd_plain_http"),
-        ("", "no-authentication", "etcd_no_authentication"),
-        (LOGIN, "readable-files", "secret_readable"),
-    ],
-)
+INSECURE_CASES = [
+    (LOGIN, "plain-http", "etcd_plain_http"),
+    ("", "no-authentication", "etcd_no_authentication"),
+    (LOGIN, "readable-files", "secret_readable"),
+]
+CERTIFICATE_CASES = [
+    (100, "ok", "certificate"),
+    (700, "warn", "certificate_expiring"),
+    (800, "fail", "certificate_invalid"),
+]
+
+
+@pytest.mark.parametrize(("login", "risk", "code"), INSECURE_CASES)
 def test_insecure_settings_fail_unless_accepted(host: HealthyHost, login: str, risk: str, code: str) -> None:
     (host.directory / "password").write_text("secret")
     (host.directory / "password").chmod(0o644)
@@ -110,8 +128,8 @@ def test_insecure_settings_fail_unless_accepted(host: HealthyHost, login: str, r
     assert "accepted in hacore.toml" in result.stdout
 
 
-@pytest.mark.parametrize(("age_days", "level"), [(100, "ok"), (700, "warn"), (800, "fail")])
-def test_certificate_expiry(host: HealthyHost, age_days: int, level: str) -> None:
+@pytest.mark.parametrize(("age_days", "level", "code"), CERTIFICATE_CASES)
+def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: str) -> None:
     then = datetime.now(UTC) - timedelta(days=age_days)
     authority = CertificateAuthority.create(then)
     pair = authority.issue([], then)
@@ -125,7 +143,7 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str) -> Non
     settings = 'ca = "ca.pem"\ncert = "client.pem"\nkey = "client.key"'
     host.write(f'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["https://127.0.0.1:9"]\n{settings}\n')
     result = host.run_doctor("--json")
-    assert any(code.startswith("certificate") for code in findings_at(result, level))
+    assert code in findings_at(result, level)
 
 
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
@@ -167,15 +185,6 @@ def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     assert (result.exit_code, findings_at(result, "warn")) == (0, {"node_stopped", code})
 
 
-def test_missing_permission_is_an_error(host: HealthyHost, monkeypatch: pytest.MonkeyPatch) -> None:
-    def deny(_: Path) -> None:
-        raise PermissionError(13, "Permission denied", "/var/lib/hacore/node.lock")
-
-    monkeypatch.setattr(machine_checks, "lock_holder_pid", deny)
-    result = host.run_doctor("--json")
-    assert findings_at(result, "fail") == {"access_denied"}
-
-
 def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
     (host.path / "chrony.conf").write_text("maxslewrate 1000\n")
     (host.path / "conf.d").mkdir()
@@ -191,14 +200,152 @@ def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
     assert bool(etcd.find_version_risk(version)) == is_risky
 
 
-def test_little_free_space(host: HealthyHost) -> None:
-    host.patch.setattr(machine_checks, "MIN_FREE_MIB", 2**60)
-    assert "disk_low" in findings_at(host.run_doctor("--json"), "warn")
-
-
 def test_local_cluster_is_checked(cluster: FakeCluster) -> None:
     (cluster.directory / "events.jsonl").touch()
     cluster.put(RESOURCES, "damaged")
     result = cluster.run("doctor", "--json")
     assert result.exit_code == 1
     assert findings_at(result, "fail") - {"latency_too_high"} == {"document_invalid", "cluster_stopped"}
+
+
+def raise_on_call(error: Exception) -> Callable[..., NoReturn]:
+    def fail(*_: object) -> NoReturn:
+        raise error
+
+    return fail
+
+
+def pretend_pmxcfs(host: HealthyHost, *, token_s: float = 0.1, running: int = 3) -> None:
+    """Let the store count as pmxcfs, which runs on this many of three nodes."""
+    host.cluster.put(SETTINGS, {"timing": {"election_s": 20}})
+    votes = {"node1": 1, "node2": 1, "node3": 1}
+    process_group = ProcessGroup(votes, dict.fromkeys(list(votes)[:running], 100))
+    host.patch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
+    host.patch.setattr(SqliteBackend, "path", "/etc/pve/hacore", raising=False)
+    host.patch.setattr(store_checks, "read_timeouts", lambda: CorosyncTimeouts(token_s, token_s))
+    host.patch.setattr(PmxcfsStore, "read_process_group", lambda *_: process_group)
+
+
+def break_pmxcfs(host: HealthyHost) -> None:
+    pretend_pmxcfs(host)
+    host.patch.setattr(store_checks, "read_timeouts", raise_on_call(CorosyncError("corosync does not run")))
+    host.patch.setattr(PmxcfsStore, "read_process_group", raise_on_call(StoreError("no answer")))
+
+
+def run_pmxcfs_on_two_nodes(host: HealthyHost) -> None:
+    pretend_pmxcfs(host)
+    votes = {"node1": 1, "node2": 1}
+    host.patch.setattr(PmxcfsStore, "read_process_group", lambda *_: ProcessGroup(votes, votes))
+
+
+def fill_etcd(host: HealthyHost) -> None:
+    """Let the store count as an etcd with one full member, and one that does not report its size."""
+    full = EtcdMemberSpace(size_bytes=100, quota_bytes=100, revision=10**9, compacted_revision=0)
+    space = SpaceReport({"a": full}, {"b": "b does not answer"}, has_alarm=True)
+    host.patch.setattr(store_checks, "EtcdStore", SqliteStore)
+    host.patch.setattr(SqliteStore, "read_space", lambda _: space, raising=False)
+
+
+def use_old_etcd(host: HealthyHost) -> None:
+    """Let two etcd members have the documents: one has a version with known bugs, and one does not answer."""
+
+    def read(_: etcd.EtcdStore, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        return next(answers, Unavailable("refused")) if prefixes == (MEMBERS,) else host.cluster.store.read(prefixes)
+
+    answers = iter([host.cluster.snapshot()])
+    host.write('node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9", "http://127.0.0.1:10"]\n')
+    host.patch.setattr(etcd.EtcdStore, "read", read)
+    host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
+    host.patch.setattr(etcd.EtcdStore, "version", lambda _: "3.5.5")
+    host.patch.setattr(etcd.EtcdStore, "read_space", raise_on_call(StoreError("no answer")))
+    host.patch.setattr(store_checks, "read_health", lambda _: None)
+    host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
+
+
+def ping_node2_in_vain(host: HealthyHost) -> None:
+    host.patch.setattr(doctor, "ask_peers", lambda *_: {"node2": PeerStatus(2378, [], [])})
+
+
+def make_local(host: HealthyHost) -> None:
+    host.write("")
+    (host.directory / "events.jsonl").touch()
+
+
+def break_local_nodes(host: HealthyHost) -> None:
+    """Make it a local cluster without heartbeats and without a master, in which node2 is off."""
+    make_local(host)
+    host.patch.setattr(doctor, "read_power", lambda _: {"node1": "on", "node2": "off"})
+    host.patch.setattr(StatusReader, "_watch_master", lambda _: (host.cluster.snapshot(), False))
+
+
+def veto_declaration(host: HealthyHost) -> None:
+    host.cluster.put(RESOURCES, {"unit:web": {"node": "node2", "if_isolated": "kill"}})
+    host.cluster.put("containment/node2", {"storage": ["/mnt/nfs"], "services": {}})
+
+
+def change_status(host: HealthyHost, **fields: object) -> None:
+    host.cluster.put(STATUS, {**host.cluster.value(STATUS), **fields})
+
+
+OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
+    "access_denied": (
+        "fail",
+        lambda host: host.patch.setattr(machine_checks, "lock_holder_pid", raise_on_call(PermissionError(13, "no"))),
+    ),
+    "autostart_found": (
+        "warn",
+        lambda host: host.patch.setattr(doctor, "check_machine", lambda: SimpleNamespace(found=["a guest starts"])),
+    ),
+    "cluster_stopped": ("fail", make_local),
+    "cluster_warning": ("warn", lambda host: change_status(host, shutdown=True)),
+    "compaction_off": ("warn", fill_etcd),
+    "conflict_not_admitted": ("fail", lambda host: change_status(host, held_back={"unit:web": "it runs on node3"})),
+    "corosync_little_headroom": ("warn", pretend_pmxcfs),
+    "corosync_too_slow": ("fail", lambda host: pretend_pmxcfs(host, token_s=100.0)),
+    "corosync_unchecked": ("warn", break_pmxcfs),
+    "disk_low": ("warn", lambda host: host.patch.setattr(machine_checks, "MIN_FREE_MIB", 2**60)),
+    "document_invalid": ("fail", lambda host: host.cluster.put("rules", {"rule": 1})),
+    "document_large": ("warn", use_old_etcd),
+    "etcd_member_down": ("warn", use_old_etcd),
+    "etcd_unsafe_version": ("fail", use_old_etcd),
+    "isolation_resets": ("warn", veto_declaration),
+    "machine_refused": ("fail", lambda host: host.patch.setattr(Registration, "explain_refusal", lambda *_: "a clone")),
+    "master_inactive": ("fail", break_local_nodes),
+    "node_off": ("warn", break_local_nodes),
+    "node_silent": ("fail", break_local_nodes),
+    "node_stopped": ("warn", lambda _: None),
+    "peers_no_address": ("warn", ping_node2_in_vain),
+    "peers_unreachable": ("warn", ping_node2_in_vain),
+    "plugin_broken": (
+        "fail",
+        lambda host: host.patch.setattr(SERVICE_TYPES, "load_all", lambda: ({}, ["x is broken; uninstall it"])),
+    ),
+    "pmxcfs_member_down": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
+    "pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
+    "pmxcfs_unchecked": ("fail", break_pmxcfs),
+    "quota_exceeded": ("fail", fill_etcd),
+    "quota_near": ("warn", fill_etcd),
+    "quota_unchecked": ("warn", fill_etcd),
+    "secret_missing": ("fail", lambda host: host.write(INSECURE_ETCD.format(accepted="", login=LOGIN))),
+    "service_local_data": ("warn", lambda host: host.patch.setattr(Service, "check_recovery", lambda _: "a disk")),
+    "service_not_startable": ("warn", lambda host: host.cluster.put("prerequisites/node2", {"unit:web": "no unit"})),
+    "store_unavailable": (
+        "fail",
+        lambda host: host.patch.setattr(doctor, "_measure_write_s", raise_on_call(StoreError("no answer"))),
+    ),
+    "unit_no_systemd": ("warn", lambda host: host.patch.setattr(machine_checks, "SYSTEMD_DIR", host.path / "none")),
+}
+"""By code: its level, and a change that causes it, possibly among other findings."""
+
+
+@pytest.mark.parametrize("code", OTHER_CASES)
+def test_finding_has_its_level(host: HealthyHost, code: str) -> None:
+    level, apply = OTHER_CASES[code]
+    apply(host)
+    assert code in findings_at(host.run_doctor("--json"), level)
+
+
+def test_each_code_has_a_case() -> None:
+    tested = {code for code, _ in (*ERROR_CASES.values(), *WARNING_CASES.values())}
+    tested |= {code for _, _, code in (*INSECURE_CASES, *CERTIFICATE_CASES)}
+    assert {*FindingCode} - tested - OTHER_CASES.keys() == set()

@@ -1,0 +1,323 @@
+"""Each code of a condition has an example, and all commands agree on it."""
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore import Cluster
+from hacore.api import doctor, metrics, status_reader, store_checks
+from hacore.api.goals import request_progress
+from hacore.api.operation import Operation
+from hacore.config.store_backends import CorosyncError, SqliteBackend
+from hacore.documents.checks import UNMONITORED
+from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.drivers.stores.etcd_admin import EtcdHealth, EtcdMemberHealth
+from hacore.explain.cluster_history import ClusterHistory
+from hacore.explain.cluster_status import build_status
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
+from hacore.explain.pending import explain_waiting
+from hacore.manager.node_lifecycle import timing_key
+from hacore.operations.service import Service
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.protocol.requests import WHOLE, Document, Snapshot
+from tests.unit.cli.conftest import cluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+
+__all__ = ["cluster"]
+
+WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
+SUBJECTS = {
+    Subject.CLUSTER: "",
+    Subject.DOCUMENT: RULES,
+    Subject.ETCD_MEMBER: "node1",
+    Subject.CERTIFICATE: "node1",
+    Subject.RULE: "rule",
+    Subject.NODE: "node1",
+    Subject.SERVICE: WEB,
+}
+"""The subject that the condition of each example must have."""
+
+
+@dataclass(frozen=True)
+class Example:
+    """How a cluster differs from a healthy one, in which proc:web runs on node1, and node2 and node3 are idle."""
+
+    config: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of the service's configuration, a ``Resource``."""
+    record: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of the master's ``ServiceRecord``."""
+    nodes: Mapping[str, str] = field(default_factory=dict)
+    """The states of nodes."""
+    status: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of the master's ``Status``."""
+    lrm: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of the ``LrmStatus`` of node1."""
+    documents: Mapping[str, Any] = field(default_factory=dict)
+    """Whole documents, by key."""
+    view: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of the ``ClusterView``."""
+
+    def build_documents(self) -> dict[str, Any]:
+        record = {"state": "started", "node": "node1", "request_id": "1", "running": True, **self.record}
+        nodes = {**dict.fromkeys(NODES, "online"), **self.nodes}
+        return {
+            MEMBERS: NODES,
+            MANAGER_LOCK_KEY: Lock("node3", 1, 0, 9.0).to_document(),
+            RESOURCES: {WEB: {**resource("node1"), **self.config}},
+            STATUS: {"master": "node3", "nodes": nodes, "services": {WEB: record}, **self.status},
+            "lrm/node1": {"mode": "active", "results": {"1": "success"}, **self.lrm},
+            **self.documents,
+        }
+
+    def build_view(self) -> ClusterView:
+        documents = {key: Document(value, 1) for key, value in self.build_documents().items()}
+        return ClusterView(Snapshot(documents, 1), NOW_S, **self.view)
+
+
+def in_state(state: str, **changes: Any) -> Example:
+    """The service is in this state, and its node has not answered the master's request."""
+    return Example(record={"state": state, "running": False, "request_id": "2"}, **changes)
+
+
+def with_health(state: str) -> Example:
+    return Example(lrm={"health": {"1": {WHOLE: {"state": state, "reason": "refused"}}}})
+
+
+def with_copy(state: str) -> Example:
+    return Example(documents={"copies/node2": {WEB: {"state": state, "at_s": NOW_S - 60, "count": 1}}})
+
+
+def with_replica(**changes: object) -> Example:
+    healthy = {"is_primary": True, "link": "connected", "is_current": True, "is_peer_current": True}
+    report = {"name": "drbd:r0", "nodes": NODES[:2], **healthy, **changes}
+    return Example(status=REPLICATED, documents={"replica/node/node1": {"drbd:r0": report}})
+
+
+def make_rule(kind: str, **fields: object) -> dict[str, Any]:
+    return {RULES: {"rule": {"type": kind, "resources": [WEB], **fields}}}
+
+
+def make_etcd(problem: str = "", expiry_s: float = 2e9) -> EtcdHealth:
+    return EtcdHealth([EtcdMemberHealth("node1", "https://10.0.0.1:2379", problem)], {"node1": expiry_s})
+
+
+NODE1_LOST = {"node1": "unknown"}
+REPLICATED = {"replicas": {WEB: ["drbd:r0"]}}
+ONLY_ON_NODE1 = make_rule("node-affinity", nodes={"node1": 0}, strict=True)
+PREFERS_NODE2 = make_rule("node-affinity", nodes={"node2": 0})
+CURRENT_ON_NODE1 = {"replica/record/drbd:r0": {"current": ["node1"]}}
+SMALL_NODES = {STATIC_STATS: {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in NODES}}}
+FAILING_CHECK = {
+    **make_rule("node-check", check={"command": "false"}),
+    **{f"checks/{node}": {"rule": {"state": "failing", "reason": "exit code 1"}} for node in NODES},
+}
+FAILURE = {"problems": {WEB: {"reason": "no space left", "at_s": NOW_S}}}
+BACKUP = {"busy": {WEB: {"operation": "backup"}}}
+CLONE = {"instance": "1", "hostname": "clone", "firmware_id": "", "mac_addresses": [], "directory": "/etc/hacore"}
+REFUSED_MACHINE = {"refused/node1": [{"machine": CLONE, "at_s": NOW_S, "has_seen_node": True}]}
+
+EXAMPLES: dict[WarningCode, Example] = {
+    WarningCode.LOCAL_CLUSTER_STOPPED: Example(view={"local_cluster": None}),
+    WarningCode.NO_ACTIVE_MASTER: Example(view={"has_master": False}),
+    WarningCode.DISARMED: Example(status={"disarm": {"mode": "freeze", "state": "disarmed"}}),
+    WarningCode.SHUT_DOWN: Example(status={"shutdown": True}),
+    WarningCode.TIMING_CHANGE: Example(documents={timing_key("node1"): {"round_s": 0.7}}),
+    WarningCode.INVALID_DOCUMENT: Example(documents={RULES: {"rule": 1}}),
+    WarningCode.DECISIONS_BLOCKED: Example(documents={RESOURCES: "damaged"}),
+    WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd(problem="no answer")}),
+    WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),
+    WarningCode.RULE_INFEASIBLE: Example(documents=make_rule("resource-affinity", affinity="positive")),
+    WarningCode.MACHINE_REFUSED: Example(documents=REFUSED_MACHINE),
+    WarningCode.NODE_FENCING: Example(nodes={"node1": "fence"}),
+    WarningCode.NODE_OFFLINE: Example(nodes=NODE1_LOST),
+    WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
+    WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),
+    WarningCode.NODE_CHECK_FAILING: Example(
+        documents={**FAILING_CHECK, "checks/node2": {"rule": {"state": "passing"}}}
+    ),
+    WarningCode.LEASE_EXTENDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
+    WarningCode.LEASE_NOT_EXTENDED: Example(
+        nodes=NODE1_LOST,
+        documents={agent_lock_key("node1"): Lock("node1", 1, 0, 9.0).to_document()},
+        view={"extenders": {"node1": [], "node2": ["node3"]}},
+    ),
+    WarningCode.ALL_NODES_NEEDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
+    WarningCode.SECOND_COPY_STUCK: with_copy("stuck"),
+    WarningCode.SECOND_COPY_RUNNING: with_copy("found"),
+    WarningCode.SECOND_COPY_ENDED: with_copy("stopped"),
+    WarningCode.REPLICA_SPLIT_BRAIN: with_replica(link="split_brain"),
+    WarningCode.REPLICA_UNSAFE: with_replica(risk="it uses protocol A"),
+    WarningCode.REPLICA_SUSPENDED: with_replica(is_suspended=True),
+    WarningCode.REPLICA_RESYNCING: with_replica(link="resyncing", is_current=False),
+    WarningCode.REPLICA_DISCONNECTED: with_replica(link="disconnected"),
+    WarningCode.REPLICA_OUTDATED: Example(
+        status=REPLICATED, documents={**with_replica().documents, **CURRENT_ON_NODE1}
+    ),
+    WarningCode.SERVICE_CONFLICT: Example(status={"held_back": {WEB: "proc:db manages its address"}}),
+    WarningCode.SERVICE_UNREADABLE: Example(config={"state": "on"}),
+    WarningCode.SERVICE_UNPROCESSED: Example(status={"services": {}}),
+    WarningCode.SERVICE_ERROR: in_state("error"),
+    WarningCode.SERVICE_PROBLEM: in_state("started", lrm=FAILURE),
+    WarningCode.SERVICE_UNHEALTHY: with_health("unhealthy"),
+    WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
+    WarningCode.HEALTH_PENDING: with_health("starting"),
+    WarningCode.NOT_MONITORED: with_health(UNMONITORED),
+    WarningCode.STOP_FAILED: in_state("error", config={"state": "disabled"}),
+    WarningCode.LOCATION_UNCERTAIN: Example(record={"state": "error", "target": "node2"}),
+    WarningCode.LAST_FAILURE: in_state("error", lrm=FAILURE),
+    WarningCode.WAITS_FOR_FENCING: in_state("fence", nodes={"node1": "fence"}),
+    WarningCode.NO_RECOVERY_NODE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
+    WarningCode.NODE_UNSUITABLE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
+    WarningCode.NO_ROOM: in_state("request_start", config={"memory": "2G"}, documents=SMALL_NODES),
+    WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST),
+    WarningCode.SERVICE_FROZEN: in_state("freeze"),
+    WarningCode.NO_SUCH_NODE: Example(record={"state": "new", "node": "typo", "running": False}),
+    WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
+    WarningCode.MAY_RUN_ELSEWHERE: in_state("new", documents={"presence/node2": {"2": "running"}}),
+    WarningCode.WAITS_FOR_NODE_CHECK: in_state("recovery", nodes=NODE1_LOST, documents=FAILING_CHECK),
+    WarningCode.WAITS_FOR_REPLICA: in_state(
+        "recovery", nodes=NODE1_LOST, status=REPLICATED, documents=CURRENT_ON_NODE1
+    ),
+    WarningCode.WAITS_FOR_START_ORDER: in_state("started", documents=make_rule("start-order", after=["proc:db"])),
+    WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
+    WarningCode.OPERATION_RUNNING: Example(lrm=BACKUP),
+    WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
+    WarningCode.MOVE_FAILED: Example(
+        record={"failed_target": "node2"}, status={"failures": {"node2": {WEB: 1}}}, documents=PREFERS_NODE2
+    ),
+    WarningCode.RETURN_DELAYED: Example(status={"failures": {"node2": {"": 1}}}, documents=PREFERS_NODE2),
+    WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
+    WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
+    WarningCode.IN_TRANSITION: in_state("request_start"),
+    WarningCode.NODE_UNRESPONSIVE: Example(nodes=NODE1_LOST),
+    WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
+    WarningCode.RESET_IF_ISOLATED: Example(
+        config={"if_isolated": "kill"}, documents={"containment/node1": {"storage": ["/mnt/nfs"], "services": {}}}
+    ),
+    WarningCode.STOP_QUEUED: Example(
+        documents={COMMANDS: {"last_id": 1, "queue": [{"id": 1, "text": f"stop {WEB} 5"}]}}
+    ),
+    WarningCode.START_MAY_FAIL: Example(documents={"prerequisites/node2": {WEB: "no image"}}),
+}
+
+
+def test_healthy_cluster_has_no_condition() -> None:
+    assert list(find_conditions(Example().build_view())) == []
+
+
+@pytest.mark.parametrize("code", EXAMPLES)
+def test_all_commands_agree(code: WarningCode) -> None:
+    view, subject = EXAMPLES[code].build_view(), SUBJECTS[code.subject]
+    found = [condition for condition in find_conditions(view) if (condition.code, condition.subject) == (code, subject)]
+    assert found, f"the example does not produce {code} for '{subject}'"
+    condition, status = found[0], build_status(view)
+
+    assert (condition in status.warnings) == code.is_warning
+    assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
+    findings = [finding.text for finding in doctor._report_conditions(view, doctor.OWN_FINDINGS)]
+    assert (condition.problem in findings) == (code.is_warning or code in doctor.OWN_FINDINGS)
+    for sid in ("", WEB):
+        answer = explain_waiting(view, ClusterHistory(), sid, None)
+        if code.subject is Subject.SERVICE or not sid:
+            assert (condition.problem in answer.short) == code.is_waited_for
+            is_step = any(condition.problem in step.text for step in answer.then)
+            assert is_step == (code.severity is Severity.WARNING)
+    if code.subject is Subject.SERVICE and code.severity in {Severity.WARNING, Severity.ADVICE}:
+        assert condition in find_request_warnings(view, {WEB: [code]})
+
+
+@pytest.mark.parametrize(
+    "code", [WarningCode.SERVICE_PROBLEM, WarningCode.NO_ROOM, WarningCode.NODE_UNSUITABLE, WarningCode.SERVICE_FROZEN]
+)
+def test_wait_names_the_obstacle(code: WarningCode) -> None:
+    view = EXAMPLES[code].build_view()
+    condition = next(condition for condition in find_conditions(view) if condition.code is code)
+    assert condition.problem in request_progress(WEB, view.snapshot).text
+
+
+@pytest.mark.parametrize("sid", [WEB, ""])
+def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> None:
+    view = Example(status={"services": {}}, view={"has_master": False}).build_view()
+    assert "node3 is master, but does not renew its lock" in explain_waiting(view, ClusterHistory(), sid, None).short
+
+
+def test_answer_for_the_cluster_only_names_further_services() -> None:
+    services = {f"proc:s{number}": resource("node1") for number in range(5)}
+    view = Example(status={"services": {}}, documents={RESOURCES: services}).build_view()
+    short = explain_waiting(view, ClusterHistory(), "", None).short
+    assert short.count("has not been processed") == 3
+    assert "proc:s3 and proc:s4" in short
+
+
+def test_alerts_name_declared_warnings() -> None:
+    alerts = (Path(__file__).parents[3] / "packaging/monitoring/alerts.yml").read_text()
+    for patterns in re.findall(r'code=~?"(.+?)"', alerts):
+        for pattern in patterns.split("|"):
+            assert any(re.fullmatch(pattern, code) for code in WarningCode if code.is_warning), pattern
+
+
+# --------------------------------------------------------------------- advice that depends on more than the cluster
+
+
+def migrate_from_preferred_node(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
+    cluster.write(**make_rule("node-affinity", nodes={"node1": 0}))
+    return api.migrate(WEB, "node2")
+
+
+def relocate_from_lost_node(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
+    record = {"state": "stopped", "node": "node3", "request_id": "0", "running": False}
+    config = {"state": "disabled", "node": "node3"}
+    example = Example(config=config, record=record, nodes={"node3": "unknown"}, status={"master": "node1"})
+    cluster.write(**example.build_documents())
+    return api.relocate(WEB, "node2")
+
+
+def add_service_with_local_data(api: Cluster, cluster: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
+    (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
+    patch.setattr(Service, "check_recovery", lambda _: "its disk is local")
+    return api.add("proc:new", "node1", command="exec sleep 5", check_timeout_s=0)
+
+
+def change_timing_without_corosync(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
+    def fail() -> None:
+        raise CorosyncError("corosync does not run")
+
+    patch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
+    patch.setattr(store_checks, "read_timeouts", fail)
+    return api.change_settings({"timing.round_s": 0.7})
+
+
+def drain_only_etcd_member(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
+    patch.setattr(status_reader, "read_health", lambda _: make_etcd())
+    return api.enable_maintenance("node1")
+
+
+def apply_file_with_other_nodes(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
+    (cluster.directory / "cluster.toml").write_text('nodes = ["node1"]')
+    return api.apply(cluster.directory / "cluster.toml")
+
+
+REQUESTS: dict[WarningCode, Callable[[Cluster, FakeCluster, pytest.MonkeyPatch], Operation]] = {
+    WarningCode.WILL_NOT_STAY: migrate_from_preferred_node,
+    WarningCode.RECOVERED_INSTEAD: relocate_from_lost_node,
+    WarningCode.LOCAL_DATA: add_service_with_local_data,
+    WarningCode.COROSYNC_TIMING: change_timing_without_corosync,
+    WarningCode.NEEDED_FOR_QUORUM: drain_only_etcd_member,
+    WarningCode.NODES_DIFFER: apply_file_with_other_nodes,
+}
+
+
+@pytest.mark.parametrize("code", REQUESTS)
+def test_request_has_its_advice(code: WarningCode, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.write(**Example().build_documents())
+    with Cluster.open(cluster.directory) as api:
+        assert code in [warning.code for warning in REQUESTS[code](api, cluster, monkeypatch).warnings]
+
+
+def test_each_code_has_an_example() -> None:
+    assert [code for code in WarningCode if code not in EXAMPLES and code not in REQUESTS] == [], "add it to EXAMPLES"
