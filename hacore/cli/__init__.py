@@ -159,7 +159,7 @@ class LazyGroup(click.Group):
                     raise
                 text = f"{error.filename}: {error.strerror}"
             advice = find_equivalent(ctx.meta["words"])
-            raise CliError(text + (f". Hint: {advice}" if advice else "")) from error
+            raise CliError(f"{text}. Hint: {advice}" if advice else text) from error
 
 
 def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.UsageError:

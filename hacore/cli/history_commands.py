@@ -130,12 +130,13 @@ def _group_lines(lines: tuple[str, ...]) -> list[str]:
 def _format_offset(seconds: float) -> str:
     if abs(seconds) < MIN_SHOWN_S:
         return "at that moment"
-    return f"{abs(seconds):.2f} s {'before' if seconds < 0 else 'after'}"
+    side = "before" if seconds < 0 else "after"
+    return f"{abs(seconds):.2f} s {side}"
 
 
 UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
-HELP = """List the master's decisions with their reasons, events on the nodes, and the changes by operators.
+HISTORY_HELP = """List the master's decisions with their reasons, events on the nodes, and the changes by operators.
 
 The history is in the store, so it is the same on every node. Each line names the node that recorded it, or the
 operator's user and host. The configurations of services and fence devices are hidden.
@@ -165,7 +166,7 @@ def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str
     return [*complete_service(ctx, parameter, typed), *complete_node(ctx, parameter, typed)]
 
 
-@click.command(help=HELP, short_help="List decisions, and who changed what.")
+@click.command(help=HISTORY_HELP, short_help="List decisions, and who changed what.")
 @click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
 @click.option(
     "--since",
@@ -181,9 +182,9 @@ def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str
 def history(subject: str, since_s: float, limit: int, as_json: bool) -> None:
     report = open_cluster().history(subject, since_s=since_s, limit=limit)
     rows = [(row.time, f"{row.user}@{row.host}" if row.user else row.host, row.text) for row in report.entries]
-    lines = [
-        *(f"Missing: {text}." for text in report.missing),
-        *([f"{report.omitted} earlier entries are not listed; raise --limit."] if report.omitted else []),
-        *(format_columns(rows) or [f"The history has no such entries{f' about {subject}' if subject else ''}."]),
-    ]
+    lines = [f"Missing: {text}." for text in report.missing]
+    if report.omitted:
+        lines.append(f"{report.omitted} earlier entries are not listed; raise --limit.")
+    about = f" about {subject}" if subject else ""
+    lines += format_columns(rows) or [f"The history has no such entries{about}."]
     print_answer(asdict(report), lines, as_json)

@@ -48,9 +48,10 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
             click.echo(problem)
         return
     # With a lock, services already run below this process, so it must not exit because of a slow store.
-    if lock is None and name not in (members := read_members(directory)):
-        raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
     if lock is None:
+        members = read_members(directory)
+        if name not in members:
+            raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
     JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)
@@ -85,7 +86,8 @@ Examples:
 def notify(directory: Path, *, everything: bool, test: bool) -> None:
     from hacore.api.notifications import URLS_FILE, select_events, send_notification
 
-    if lines := ["this is a test"] if test else list(select_events(sys.stdin, everything=everything)):
+    lines = ["this is a test"] if test else list(select_events(sys.stdin, everything=everything))
+    if lines:
         with needs_extra("notify"):
             send_notification(directory, lines)
     if test:
@@ -171,7 +173,8 @@ def claim(directory: Path, name: str, node: str) -> None:
     from hacore.runtime import replica_claims
 
     config = load_config(directory)
-    if not (node := config.node or node):
+    node = config.node or node
+    if not node:
         raise click.UsageError(f"no node name in {directory}/hacore.toml; add --node NODE")
     with closing(config.store.open(directory, OPERATOR_TIMEOUT_S)) as store:
         replica_claims.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))

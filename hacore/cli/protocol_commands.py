@@ -106,11 +106,17 @@ def check(
         from model_check.report.html_page import as_html
         from model_check.report.narration import abridge
         from model_check.report.outcome import Verdict, worst_verdict
-    tables, old, chosen = TableSource(path), TableSource(before) if before else None, Level(level or "default")
-    begin, done, steps_shown, ending = time.monotonic(), [], dict[str, str](), ""
+    tables = TableSource(path)
+    old = TableSource(before) if before else None
+    chosen = Level(level or "default")
+    begin = time.monotonic()
+    done = []
+    steps_shown: dict[str, str] = {}
+    ending = ""
     with progress_bar() as advance, ExitStack() as stack:
         run = CheckRun(chosen, tables, old, ResultCache(not no_cache, filter(None, (path, before))), advance)
-        for result in stack.enter_context(closing(run.run(_select_jobs(run.list_jobs(), groups)))):
+        jobs = _select_jobs(run.list_jobs(), groups)
+        for result in stack.enter_context(closing(run.run(jobs))):
             done.append(result)
             if not as_json and (result.verdict or not quiet):
                 shown = replace(result, violations=tuple(map(abridge, result.violations)))
@@ -127,7 +133,8 @@ def check(
         if quiet and not before:
             click.echo(formats.format_summary(done), nl=False)
         failed = sum(bool(result.verdict) for result in done)
-        cached = f"{count} from the cache, " if (count := sum(result.is_cached for result in done)) else ""
+        from_cache = [result for result in done if result.is_cached]
+        cached = f"{len(from_cache)} from the cache, " if from_cache else ""
         click.echo(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
     if junit:
         junit.write_text(formats.as_junit(done))
@@ -142,19 +149,19 @@ def check(
 
 
 def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
-    """A name without checks is an error: otherwise a CI job would pass although it has checked nothing."""
+    """Return the jobs of the named checks, or all jobs if no check is named."""
     known = dict.fromkeys(job.group for job in jobs)
     for group in groups:
-        if group not in known:
+        if group not in known:  # otherwise a CI job would pass although it has checked nothing
             raise click.BadParameter(f"this run has no check '{group}', only {', '.join(known)}", param_hint="--only")
     return [job for job in jobs if not groups or job.group in groups]
 
 
-PAGE = Path("docs/generated/coverage.md")
+COVERAGE_PAGE = Path("docs/generated/coverage.md")
 
 
 @click.command(short_help="Show which parts of the tables occur in runs.")
-@click.option("--write", is_flag=True, help=f"Write {PAGE} instead.")
+@click.option("--write", is_flag=True, help=f"Write {COVERAGE_PAGE} instead.")
 @needs_extra("check")
 def coverage(*, write: bool) -> None:
     """Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
@@ -174,8 +181,8 @@ def coverage(*, write: bool) -> None:
         real.add(read_traces([Path(directory)]))
     text = coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS)
     if write:
-        PAGE.parent.mkdir(parents=True, exist_ok=True)
-        PAGE.write_text(text)
+        COVERAGE_PAGE.parent.mkdir(parents=True, exist_ok=True)
+        COVERAGE_PAGE.write_text(text)
     else:
         click.echo(text, nl=False)
 
@@ -311,7 +318,7 @@ Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an une
 """
 
 MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
-"""For fewer, starting processes takes longer than it saves."""
+"""The size of the largest proof that starts no further processes, which would take longer than they save."""
 
 
 @click.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
@@ -346,8 +353,10 @@ def _prove(rows: tuple[str, ...], timeout_s: float, *, quiet: bool, no_cache: bo
     from model_check.proof.theorem import make_prover
 
     gc.set_threshold(50_000)  # formulas are never garbage, so collections find little
-    started_s, make = perf_counter(), partial(make_prover, rows, timeout_s)
-    prover, found = make(), []
+    started_s = perf_counter()
+    make = partial(make_prover, rows, timeout_s)
+    prover = make()
+    found = []
     if len(prover.steps) == 1:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
     due = sum(map(len, prover.list_obligations().values()))
@@ -460,9 +469,9 @@ def tables(name: str | None, fact_or_action: str | None, as_json: bool) -> None:
     if as_json:
         print_json(export(TABLES[name]) if name else {each: export(table) for each, table in TABLES.items()})
         return
-    click.echo(
-        "\n".join(line for table in TABLES.values() if name in {None, table.name} for line in format_table(table))
-    )
+    shown = [TABLES[name]] if name else TABLES.values()
+    for table in shown:
+        click.echo("\n".join(format_table(table)))
 
 
 def _print_places(name: str, as_json: bool) -> None:

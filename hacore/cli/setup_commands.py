@@ -35,6 +35,7 @@ from hacore.protocol.names import check_node
 
 if TYPE_CHECKING:
     from hacore.api.setup import Setup
+    from hacore.config.credentials import Rotation
 
 JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
 
@@ -100,7 +101,8 @@ def print_step(step: str) -> None:
 def print_setup(setup: Setup, as_json: bool) -> None:
     from hacore.api.setup import FAULT_TOLERANT_ETCD_MEMBERS
 
-    print_warnings(() if as_json else setup.warnings)
+    if not as_json:
+        print_warnings(setup.warnings)
     lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
     if setup.etcd_members:
         lines.append(f"etcd runs on {', '.join(setup.etcd_members)}")
@@ -186,7 +188,8 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
 
 
 def print_membership(membership: Membership, as_json: bool = False) -> None:
-    print_warnings(() if as_json else membership.warnings)
+    if not as_json:
+        print_warnings(membership.warnings)
     answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
     print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)
 
@@ -215,10 +218,12 @@ Examples:
 
 
 def _parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the name and address of each node; the address is "" if none is given."""
     nodes = []
-    for name, equals, address in (text.partition("=") for text in values):
+    for text in values:
+        name, equals, address = text.partition("=")
         try:
-            nodes.append((name, equals and str(ip_address(address))))
+            nodes.append((name, str(ip_address(address)) if equals else ""))
         except ValueError:
             raise click.BadParameter(f"'{address}' is not an IP address; write {name}=10.0.0.1") from None
     return nodes
@@ -246,9 +251,6 @@ def create(directory: Path, nodes: list[tuple[str, str]], timing: dict[str, Any]
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing), as_json)
 
-
-if TYPE_CHECKING:
-    from hacore.config.credentials import Rotation
 
 INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
 
@@ -419,7 +421,8 @@ def update(
 ) -> None:
     from hacore.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
 
-    words = ((node,) if rolling and node else ()) + command
+    if rolling and node:  # --rolling takes no NODE, so this is the first word of COMMAND
+        command = (node, *command)
     steps: list[str] = []
     report = steps.append if as_json else partial(click.echo, err=True)
     if installed:
@@ -433,16 +436,16 @@ def update(
             raise click.UsageError("run `hacore update NODE --clear`")
         clear_update_marker(directory, node)
         click.echo(f"{node}: update marker cleared")
-    elif not words:
+    elif not command:
         raise click.UsageError("run `hacore update NODE -- COMMAND...` or `hacore update --rolling -- COMMAND...`")
     elif rolling:
-        nodes = update_all_nodes(directory, words, via)
+        nodes = update_all_nodes(directory, command, via)
         print_answer({"nodes": nodes}, [f"updated: {', '.join(nodes)}"], as_json)
     elif via:
         raise click.UsageError("--via requires --rolling")
     else:
         assert node
-        update_node(directory, node, words, report)
+        update_node(directory, node, command, report)
         if as_json:
             print_json({"node": node, "steps": steps})
 
@@ -506,7 +509,8 @@ def _format_report(report: WatchdogStatus) -> Iterator[str]:
         rows = [("device", "identity", "driver", "timeout", "takes", "state", "nowayout", "held by", "last test")]
         yield from format_columns(rows + [_format_device(info, report.held_by[info.path]) for info in report.devices])
         yield ""
-    yield f"hacore uses {report.uses or 'none of them'}: {report.why}"
+    used = report.uses or "none of them"
+    yield f"hacore uses {used}: {report.why}"
     if report.uses and not report.tested and not report.problem:
         yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
     if report.warning:
@@ -516,13 +520,14 @@ def _format_report(report: WatchdogStatus) -> Iterator[str]:
 
 
 def _format_device(device: WatchdogInfo, held_by: list[str]) -> tuple[str, ...]:
+    least_s = device.min_timeout_s or 1
     most = f"{device.max_timeout_s} s" if device.max_timeout_s else "any"
     return (
         str(device.path),
         _format_value(device.identity),
         _format_value(device.driver),
         "?" if device.timeout_s is None else f"{device.timeout_s} s",
-        f"{device.min_timeout_s or 1} s to {most}",
+        f"{least_s} s to {most}",
         {None: "?", True: "armed", False: "disarmed"}[device.active],
         {None: "?", True: "yes", False: "no"}[device.nowayout],
         ", ".join(held_by) or "no process",

@@ -14,10 +14,15 @@ import click
 from hacore.cli.options import json_option, tables_option, trace_option
 from hacore.cli.output import print_above_bar, print_json, progress_bar
 
+if TYPE_CHECKING:
+    from hacore.lab.sim.event_log import EventLog
+    from hacore.lab.sim.scenario_format import Scenario
+    from hacore.lab.trace_check.checker import TraceCheckResult
+
 EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
 """Exit codes: a safety property was violated; the cluster did not converge; the simulator or a daemon crashed."""
 EXIT_CODES = {"crash": EXIT_CRASHED, "safety": EXIT_UNSAFE, "liveness": EXIT_NOT_CONVERGED}
-"""The most severe first."""
+"""The exit code for each kind of failure, the most severe first."""
 
 FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
 
@@ -121,18 +126,14 @@ def faults(
         click.echo(
             f"{len(failed)} of {seeds} {campaign.unit}s failed; {hours:.2f} cluster-hours simulated, {idle}; {rate}"
         )
-    sys.exit(next((code for kind, code in EXIT_CODES.items() if any(result.kind == kind for result in failed)), 0))
+    failed_kinds = {result.kind for result in failed}
+    sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 
 
 def _load_profile(name: str) -> Mapping[str, Any]:
     from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS
 
     return SIMULATOR_OPTIONS if name == "pve" else {}
-
-
-if TYPE_CHECKING:
-    from hacore.lab.sim.event_log import EventLog
-    from hacore.lab.sim.scenario_format import Scenario
 
 
 @click.group(short_help="Simulate clusters: scenarios and random faults.")
@@ -187,16 +188,18 @@ class RunResult:
 
     @property
     def exit_code(self) -> int:
-        return (
-            EXIT_UNSAFE if self.violation else EXIT_NOT_CONVERGED if self.not_converged else int(bool(self.difference))
-        )
+        if self.violation:
+            return EXIT_UNSAFE
+        if self.not_converged:
+            return EXIT_NOT_CONVERGED
+        return 1 if self.difference else 0
 
     def summary(self) -> str:
         if self.violation:
             return f"SAFETY VIOLATION: {self.violation}"
         if self.not_converged:
             return f"DID NOT CONVERGE: {self.not_converged}"
-        return f"ok: {self.events} events in {self.ended_s:.0f} s" if not self.difference else self.difference
+        return self.difference or f"ok: {self.events} events in {self.ended_s:.0f} s"
 
 
 sim.add_command(faults)
@@ -271,10 +274,6 @@ def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
     return events
 
 
-if TYPE_CHECKING:
-    from hacore.lab.trace_check.checker import TraceCheckResult
-
-
 @click.group(short_help="Verify recorded traces against the protocol.")
 def trace() -> None:
     """Check the traces of real or simulated daemons (docs/tracing.md)."""
@@ -317,7 +316,9 @@ def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json:
         spec_results = validate_traces(files) if tla and not report.problems else []
     except (TraceError, TlcError) as problem:
         click.echo(f"hacore: {problem}", err=True)
-        ctx.exit(2 if isinstance(problem, TraceError) else 3 if isinstance(problem, TlcMissingError) else 4)
+        if isinstance(problem, TraceError):
+            ctx.exit(2)
+        ctx.exit(3 if isinstance(problem, TlcMissingError) else 4)
     ok = not report.problems and all(result.ok for result in spec_results)
     if as_json:
         print_json({**asdict(report), "tla": [asdict(result) for result in spec_results], "ok": ok})
@@ -327,12 +328,15 @@ def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json:
         for result in spec_results:
             click.echo(result.summary())
         refused = sum(not result.ok for result in spec_results)
-        click.echo(summary(report) + (f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""))
+        by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
+        click.echo(_summarize_check(report) + by_tlc)
     ctx.exit(0 if ok else EXIT_UNSAFE)
 
 
-def summary(report: TraceCheckResult) -> str:
+def _summarize_check(report: TraceCheckResult) -> str:
     """Summarize a check in one line."""
+    count = len(report.problems)
+    problems = {0: "no problems", 1: "1 problem"}.get(count, f"{count} problems")
     size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
-    partial = f"; {report.partial} without their start" if report.partial else ""
-    return f"{len(report.problems) or 'no'} problem{'s' * (len(report.problems) != 1)}: {size}{partial}"
+    incomplete = f"; {report.partial} without their start" if report.partial else ""
+    return f"{problems}: {size}{incomplete}"

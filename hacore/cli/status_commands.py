@@ -102,16 +102,15 @@ def _watch(cluster: Cluster) -> None:
 
 def _format_outage(peers: Mapping[str, PeerStatus]) -> list[str]:
     """Return the lines that are shown while the store does not answer."""
-    nodes = (
-        (
-            *("node", node, "reachable" if peer.addresses else "unreachable"),
-            f"lease extended by {', '.join(peer.extended_by)}"
-            if peer.extended_by
-            else "no lease: no guarded service runs",
-        )
-        for node, peer in peers.items()
-    )
-    return [*format_columns([("warning", OUTAGE_WARNING)]), *format_columns(nodes)] if peers else []
+    if not peers:
+        return []
+    rows = []
+    for node, peer in peers.items():
+        reach = "reachable" if peer.addresses else "unreachable"
+        extenders = ", ".join(peer.extended_by)
+        lease = f"lease extended by {extenders}" if extenders else "no lease: no guarded service runs"
+        rows.append(("node", node, reach, lease))
+    return [*format_columns([("warning", OUTAGE_WARNING)]), *format_columns(rows)]
 
 
 def _format_status(status: ClusterStatus) -> list[str]:
@@ -120,11 +119,12 @@ def _format_status(status: ClusterStatus) -> list[str]:
     Outdated states are announced first, and shown in the past tense.
     """
     master, local_cluster = status.master, status.local_cluster
-    outdated, was = status.outdated, "was " if status.outdated else ""
+    outdated = status.outdated
+    was = "was " if outdated else ""
     head = [("store", f"answered, revision {status.revision}")]
     if local_cluster and local_cluster.power:
         off = sorted(node for node, power in local_cluster.power.items() if power == "off")
-        head.append(("local", "running" + f", off: {', '.join(off)}" * bool(off)))
+        head.append(("local", f"running, off: {', '.join(off)}" if off else "running"))
     no_master = "none" if status.needs_master else "none needed without services"
     head.append(("master", f"{was}{master.node}, token {master.token}" if master.node else no_master))
     if status.disarm is not None:
@@ -156,8 +156,12 @@ def _replica_line(replica: ReplicaStatus) -> tuple[str, ...]:
     line = ("replica", replica.name, replica.node, "current" if replica.is_current else "outdated")
     if (device := replica.device) is None:
         return *line, "not reported", "", ""
-    link = device.link.replace("_", " ") + ("" if device.synced_percent is None else f", {device.synced_percent} %")
-    return *line, "primary" if device.is_primary else "secondary", link, "I/O suspended" * device.is_suspended
+    role = "primary" if device.is_primary else "secondary"
+    link = device.link.replace("_", " ")
+    if device.synced_percent is not None:
+        link += f", {device.synced_percent} %"
+    suspended = "I/O suspended" if device.is_suspended else ""
+    return *line, role, link, suspended
 
 
 def _format_health(checked: ServiceStatus | PartStatus, was: str) -> str:
@@ -179,33 +183,46 @@ def _refusal_line(refusal: Refusal) -> tuple[str, ...]:
 
 
 def _node_line(name: str, node: NodeStatus, was: str) -> tuple[str, ...]:
-    lrm, lock = node.lrm, node.lock
-    no_lrm = "lrm idle" if node.state == "online" else "lrm not seen yet"  # it publishes its mode when it gets work
-    lrm_was = "was " if node.state in {"unknown", "fence", "gone"} else ""
+    state = was + node.state if node.state else "not seen yet"
+    if node.maintenance_requested:
+        state += ", maintenance requested"
+    lock = node.lock
     held = {None: "free", FENCING_OWNER: "held for fencing"}.get(lock.owner, f"held by {lock.owner}")
-    return (
-        "node",
-        name,
-        (was + node.state if node.state else "not seen yet")
-        + (", maintenance requested" if node.maintenance_requested else ""),
-        f"lrm {lrm_was}{lrm.mode or 'no mode'}" if lrm else no_lrm,
-        f"lock {held}, token {lock.token}",
-        f"heartbeat {node.heartbeat}" + ("" if node.last_seen_s is None else f", {format_age(node.last_seen_s)} ago"),
-        ", ".join(f"check {check} {result.state}" for check, result in node.checks.items()),
-    )
+    heartbeat = f"heartbeat {node.heartbeat}"
+    if node.last_seen_s is not None:
+        heartbeat += f", {format_age(node.last_seen_s)} ago"
+    checks = ", ".join(f"check {check} {result.state}" for check, result in node.checks.items())
+    return "node", name, state, _format_lrm(node), f"lock {held}, token {lock.token}", heartbeat, checks
+
+
+def _format_lrm(node: NodeStatus) -> str:
+    if not node.lrm:  # an LRM publishes its mode when it gets work
+        return "lrm idle" if node.state == "online" else "lrm not seen yet"
+    was = "was " if node.state in {"unknown", "fence", "gone"} else ""
+    mode = node.lrm.mode or "no mode"
+    return f"lrm {was}{mode}"
+
+
+def _format_service_state(service: ServiceStatus, was: str) -> str:
+    without_record = "ignored" if service.requested == "ignored" else "new"
+    words = [was + service.state if service.state else without_record]
+    if service.running:
+        words.append("running")
+    if service.busy:
+        words.append(f"busy: {service.busy.operation}")
+    return ", ".join(words)
 
 
 def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) -> tuple[str, ...]:
     """Return the columns for a service. ``is_read``: whether the configurations of services can be read."""
     absent = "nothing: removed" if is_read and service.state != UNREADABLE else "unknown"
+    requested = service.requested or absent
     return (
         "service",
         sid,
-        (was + service.state if service.state else "ignored" if service.requested == "ignored" else "new")
-        + (", running" if service.running else "")
-        + (f", busy: {service.busy.operation}" if service.busy else ""),
-        service.node + (f" -> {service.target}" if service.target else ""),
-        f"requested {service.requested or absent}",
+        _format_service_state(service, was),
+        f"{service.node} -> {service.target}" if service.target else service.node,
+        f"requested {requested}",
         _format_monitoring(service, was),
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",
         f"unexpected exits: {service.exits}" if service.exits else "",
@@ -250,7 +267,9 @@ def doctor(ctx: click.Context, as_json: bool) -> None:
     else:
         rows = [(finding.level, finding.subject, finding.text) for finding in findings]
         for finding, line in zip(findings, format_columns(rows), strict=True):
-            click.echo(line + (f"\n      -> {finding.fix}" if finding.fix else ""))
+            click.echo(line)
+            if finding.fix:
+                click.echo(f"      -> {finding.fix}")
     ctx.exit(1 if any(finding.level == "fail" for finding in findings) else 0)
 
 
@@ -360,5 +379,7 @@ def web(
         host, port, *_ = listener.getsockname()
         if not ip_address(host).is_loopback and not access.can_leave_loopback:
             raise click.UsageError(f"other machines can reach {listen}; add --cert and --password-file, or --proxy")
-        click.echo(f"serving {'https' if cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}/")
+        scheme = "https" if cert else "http"
+        url_host = f"[{host}]" if ":" in host else host
+        click.echo(f"serving {scheme}://{url_host}:{port}/")
         server.run([listener])
