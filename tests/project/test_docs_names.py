@@ -1,0 +1,57 @@
+"""The commands, options and files that the pages name exist."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from hacore.cli import main
+
+ROOT = Path(__file__).parents[2]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "CONTRIBUTING.md",
+    *sorted(page for page in (ROOT / "docs").rglob("*.md") if "generated" not in page.parts),
+]
+COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re.MULTILINE)
+END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")
+QUOTED = re.compile(r"\".*?\"|'.*?'")
+PATH = re.compile(r"`((?:hacore|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
+
+for_each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+
+
+def find_unknown_words(line: str) -> Iterator[str]:
+    """Yield the subcommands and options of a command line that do not exist."""
+    command: click.Command = main
+    own_words = END_OF_COMMAND.split(QUOTED.sub("TEXT", line))[0]
+    for word in own_words.split():
+        ctx = click.Context(command)
+        if word.startswith("--"):
+            options = {name for option in command.get_params(ctx) for name in (*option.opts, *option.secondary_opts)}
+            if word not in options:
+                yield word
+        elif isinstance(command, click.Group) and word.islower():
+            subcommand = command.get_command(ctx, word)
+            if subcommand is None:
+                yield word
+                return
+            command = subcommand
+
+
+def test_unknown_words_are_found() -> None:
+    assert list(find_unknown_words("rules add x --apart --apert # --comment")) == ["--apert"]
+    assert list(find_unknown_words("rules ad x")) == ["ad"]
+
+
+@for_each_page
+def test_commands_and_options_exist(page: Path) -> None:
+    lines = COMMAND.findall(page.read_text().replace("\\\n", " "))
+    assert [(word, line) for line in lines for word in find_unknown_words(line)] == []
+
+
+@for_each_page
+def test_files_exist(page: Path) -> None:
+    assert [path for path in PATH.findall(page.read_text()) if not (ROOT / path).exists()] == []
