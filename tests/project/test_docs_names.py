@@ -1,4 +1,4 @@
-"""The commands, options and files that the pages name exist."""
+"""The commands, options and files that the pages name exist, and the overviews name every package."""
 
 import re
 from collections.abc import Iterator
@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
+import hacore
 from hacore.cli import main
 
 ROOT = Path(__file__).parents[2]
@@ -55,3 +56,10 @@ def test_commands_and_options_exist(page: Path) -> None:
 @for_each_page
 def test_files_exist(page: Path) -> None:
     assert [path for path in PATH.findall(page.read_text()) if not (ROOT / path).exists()] == []
+
+
+def test_overviews_name_every_package() -> None:
+    packages = {path.parent.name for path in ROOT.glob("hacore/*/__init__.py")}
+    architecture = (ROOT / "docs/architecture.md").read_text()
+    assert set(re.findall(r"^    (\w+)  ", hacore.__doc__ or "", re.MULTILINE)) == packages
+    assert set(re.findall(r"\| `hacore/(\w+)", architecture)) == packages
