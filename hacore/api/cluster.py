@@ -5,24 +5,103 @@ Most methods are defined in the module of their subject, as functions whose firs
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import cached_property
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import apply, fencing, maintenance, members, repairs, rules, service_control, services, settings
-from hacore.api.arguments import check_arguments, convert_argument
-from hacore.api.planner import Planner
+from hacore.api import configuration, control, edits, members, node_queries, repairs
+from hacore.api.arguments import check_arguments, convert_argument, require_member
+from hacore.api.configuration import revise
+from hacore.api.control import plan_command
+from hacore.api.redundancy import NO_QUORUM
 from hacore.api.repairs import Documents
-from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import StoreConnection, open_as_operator, read
+from hacore.api.service_config import RequestedState
+from hacore.api.status_reader import StatusReader, find_quorum_warnings
+from hacore.api.store_access import StoreConnection, describe_service, open_as_operator, read
+from hacore.documents.rules import Rule, parse_rules
+from hacore.documents.schema import RULES, DocumentError, Resource, resources_of
+from hacore.documents.validation import find_invalid_parts
+from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError
 from hacore.explain.cluster_status import ClusterStatus
+from hacore.manager.dry_run import Plan, plan
+from hacore.protocol.names import check_node, check_sid
+from hacore.protocol.requests import JSON, Document, Snapshot
 
 if TYPE_CHECKING:
     from hacore.api.history import HistoryReport
     from hacore.api.traces import Explainer
     from hacore.explain.findings import Finding
+
+
+@check_arguments
+class Planner:
+    """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
+
+    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError, except
+    in a move: its plan shows the master's refusal.
+    """
+
+    def __init__(self, snapshot: Snapshot, store: Store | None = None) -> None:
+        """With ``store``, which must stay open, the plans for a node also check the store's quorum."""
+        self._snapshot, self._store = snapshot, store
+
+    @classmethod
+    def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
+        """Return a planner for the output of ``hacore plan documents``. No cluster is needed.
+
+        Raises DocumentError for an invalid part, or an unknown field of a rule: a plan without them would mislead.
+        """
+        snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
+        for part in find_invalid_parts(snapshot):
+            raise DocumentError(str(part))
+        parse_rules(snapshot[RULES].value, RULES)
+        return cls(snapshot)
+
+    def node_down(self, node: str) -> Plan:
+        """Preview what happens if the node fails now and is fenced."""
+        require_member(self._snapshot, node)
+        if not (warnings := self._check_quorum(node)):
+            return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+        unchanged = plan(self._snapshot, lambda seen: seen, describe=describe_service)
+        started = [sid for sid, resource in resources_of(self._snapshot).items() if resource.state == "started"]
+        stranded = dict.fromkeys(started, f"is not recovered, because {NO_QUORUM}")
+        return replace(unchanged, stranded=stranded, warnings=warnings)
+
+    def maintenance(self, node: str) -> Plan:
+        """Preview what happens if the node is put into maintenance."""
+        require_member(self._snapshot, node)
+        return replace(self.command(f"enable-node-maintenance {node}"), warnings=self._check_quorum(node))
+
+    def migrate(self, sid: str, node: str) -> Plan:
+        """Preview the migration of a service."""
+        return self.command(f"migrate {sid} {node}")
+
+    def relocate(self, sid: str, node: str) -> Plan:
+        """Preview the relocation of a service."""
+        return self.command(f"relocate {sid} {node}")
+
+    def command(self, text: str) -> Plan:
+        """Preview a command in the master's queue, such as ``stop proc:web 10``."""
+        return plan_command(self._snapshot, text)
+
+    def state(self, sid: str, state: RequestedState) -> Plan:
+        """Preview a new requested state of a service."""
+        return revise(self._snapshot, partial(edits.change_service, sid, {"state": state})).plan
+
+    def add(self, sid: str, node: str) -> Plan:
+        """Preview a new service with the requested state started."""
+        return revise(self._snapshot, partial(edits.insert_service, check_sid(sid), Resource(check_node(node)))).plan
+
+    def rules(self, added: Mapping[str, Rule]) -> Plan:
+        """Preview additional placement rules, given by id. Raises RefusedError as ``Cluster.add_rule`` does."""
+        return revise(self._snapshot, lambda _, old: old.with_rules(added)).plan
+
+    def _check_quorum(self, node: str) -> tuple[str, ...]:
+        found = find_quorum_warnings(self._store, self._snapshot, node) if self._store else ()
+        return tuple(warning.text for warning in found)
 
 
 @check_arguments
@@ -83,37 +162,37 @@ class Cluster(StoreConnection):
         """Return direct access to the documents in the store, for repairs."""
         return Documents(self.store)
 
-    config = services.config
-    add = services.add
-    change = services.change
-    remove = services.remove
+    config = configuration.config
+    add = edits.add
+    change = edits.change
+    remove = edits.remove
 
-    export = apply.export
-    apply = apply.apply
+    export = configuration.export
+    apply = edits.apply
 
-    start = service_control.start
-    restart = service_control.restart
-    stop = service_control.stop
-    migrate = service_control.migrate
-    relocate = service_control.relocate
+    start = edits.start
+    restart = edits.restart
+    stop = edits.stop
+    migrate = control.migrate
+    relocate = control.relocate
 
-    enable_maintenance = maintenance.enable_maintenance
-    disable_maintenance = maintenance.disable_maintenance
-    disarm = maintenance.disarm
-    arm = maintenance.arm
-    shutdown = maintenance.shutdown
-    cancel_shutdown = maintenance.cancel_shutdown
+    enable_maintenance = control.enable_maintenance
+    disable_maintenance = control.disable_maintenance
+    disarm = control.disarm
+    arm = control.arm
+    shutdown = control.shutdown
+    cancel_shutdown = control.cancel_shutdown
 
-    add_rule = rules.add_rule
-    remove_rule = rules.remove_rule
-    rules = rules.rules
+    add_rule = edits.add_rule
+    remove_rule = edits.remove_rule
+    rules = configuration.rules
 
-    add_fence_device = fencing.add_fence_device
-    remove_fence_devices = fencing.remove_fence_devices
-    query_fence_devices = fencing.query_fence_devices
-    check_fencing = fencing.check_fencing
-    fence = fencing.fence
-    confirm_off = fencing.confirm_off
+    add_fence_device = edits.add_fence_device
+    remove_fence_devices = edits.remove_fence_devices
+    query_fence_devices = node_queries.query_fence_devices
+    check_fencing = control.check_fencing
+    fence = control.fence
+    confirm_off = control.confirm_off
 
     accept_loss = repairs.accept_loss
 
@@ -123,8 +202,8 @@ class Cluster(StoreConnection):
     replace_member = members.replace_member
     members = members.members
 
-    change_settings = settings.change_settings
-    settings = settings.settings
+    change_settings = edits.change_settings
+    settings = configuration.settings
 
     def close(self) -> None:
         """Close the connection."""

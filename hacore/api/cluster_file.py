@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import fields
 
 from hacore.api.arguments import convert_argument
-from hacore.api.settings import SETTING_TYPES, check_setting
+from hacore.config.directory import TIMING_NAMES
 from hacore.documents.checks import Check, validate_checks
 from hacore.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.documents.rules import Rule
@@ -43,6 +43,11 @@ SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 FORMER_SERVICE_KEYS = ("reset_if_fenced",)
 """Keys of version 0.1.0 that are read, but not exported."""
+SETTING_TYPES = {
+    **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},
+    **{f"timing.{name}": float for name in TIMING_NAMES},
+}
+"""The settings that ``change_settings`` accepts, and their types."""
 
 
 class ClusterFileError(InvalidInputError):
@@ -174,6 +179,17 @@ def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
             convert_argument(name, value, SETTING_TYPES[name])
             msgspec.convert({name: value}, Settings)
     return plain | timing
+
+
+def check_setting(name: str, value: JSON) -> None:
+    """Raise InvalidInputError for an unknown setting, and for text in place of a number or a boolean."""
+    if name in TIMING_NAMES:
+        raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={'' if value is None else value}")
+    if name not in SETTING_TYPES:
+        raise InvalidInputError(f"unknown setting '{name}'; known settings: {', '.join(SETTING_TYPES)}")
+    if isinstance(value, str) and SETTING_TYPES[name] is not str:
+        wanted = "true or false" if SETTING_TYPES[name] is bool else "a number"
+        raise InvalidInputError(f"{name} is '{value}', but must be {wanted}")
 
 
 def _parse_service(sid: str, entry: JSON) -> Resource:

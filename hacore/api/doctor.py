@@ -7,10 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.api import disk_conflicts, machine_checks, store_checks
-from hacore.api.fencing import query_fence_devices
+from hacore.api import configuration, machine_checks, store_checks
 from hacore.api.machine_checks import check_clock_rate, check_free_space
-from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
+from hacore.api.node_queries import (
+    ClusterNotRunningError,
+    LocalClusterError,
+    ask_peers,
+    query_fence_devices,
+    read_power,
+)
 from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import StoreConnection, connect_store
 from hacore.api.store_checks import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
@@ -300,8 +305,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid, members_of(snapshot)), "do that on every node")
         elif search.checked:
             yield ok("service", f"{sid}: no other starter in {', '.join(search.checked)}; nothing else was checked")
-    for conflict in disk_conflicts.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
-        yield fail(Code.SERVICE_DISK_CONFLICT, conflict, disk_conflicts.ADVICE)
+    for conflict in configuration.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
+        yield fail(Code.SERVICE_DISK_CONFLICT, conflict, configuration.DISK_ADVICE)
     for starter in check_machine().found:
         if not any(starter in refusal for refusal in refusals):
             yield warn(

@@ -1,15 +1,25 @@
-"""Reaches the nodes without the store: pings their CRMs, and calls the control socket of a local cluster."""
+"""Reaches the nodes directly: their CRMs by a ping, their fence devices, and the control socket of a local cluster."""
 
 from __future__ import annotations
 
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
+from msgspec.structs import replace
 
+from hacore.api.store_access import StoreConnection, read
+from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
-from hacore.errors import HacoreError
+from hacore.documents.schema import FenceDevice, Settings, dump, settings_of
+from hacore.drivers.stores import Store
+from hacore.errors import HacoreError, NotFoundError
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Message, SocketClient, connect
+from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Snapshot
 
 OUTAGE_WARNING = (
@@ -89,3 +99,80 @@ def read_power(directory: Path, timeout_s: float = 10.0) -> dict[str, str]:
 def set_power(directory: Path, node: str, to: str) -> None:
     """Switch a node "off" or "on", or "reset" it. Raises LocalClusterError."""
     call_cluster(directory, {"do": "power", "node": node, "to": to})
+
+
+# --------------------------------------------------------------------------------------------------- fence devices
+
+QUERY_TIMEOUT_S = 20.0
+HEARTBEAT_POLL_S = 0.2
+VALIDATION_TIMEOUT_S = 20.0
+"""For an agent that only describes itself or checks its parameters: that takes a second on a busy machine."""
+
+
+class DeviceStatus(Struct, frozen=True):
+    """The answer of a fence device: its ``state`` is "on", "off" or "unknown". ``problem`` is empty if it works."""
+
+    level: int
+    agent: str
+    state: str
+    duration_s: float = field(name="s")
+    problem: str
+
+
+def list_agents() -> dict[str, str]:
+    """Return the fence agents on this machine, each with the reason why it cannot be used, or with ""."""
+    from hacore.drivers.fence_agents import find_agents
+
+    return find_agents(VALIDATION_TIMEOUT_S)
+
+
+def format_parameters(parameters: Mapping[str, Any]) -> str:
+    """Format the parameters of a device, given as JSON, as NAME=VALUE and NAME=file:FILE."""
+    return " ".join(
+        f"{name}={value if isinstance(value, str) else 'file:' + value['file']}" for name, value in parameters.items()
+    )
+
+
+def get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:
+    """Return the fence devices of a node, by level. Raises NotFoundError if it has none."""
+    if node not in settings.fencing:
+        known = ", ".join(sorted(settings.fencing)) or "none"
+        raise NotFoundError(f"{node} has no fence devices; nodes with fence devices: {known}")
+    return settings.fencing[node]
+
+
+def query_fence_devices(cluster: StoreConnection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
+    """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError.
+
+    If one reports off, this also waits for a heartbeat that refutes it.
+    """
+    store = cluster.store
+    settings = settings_of(read(store))
+    devices = [(number, device) for number, level in enumerate(get_levels(settings, node), 1) for device in level]
+    with ThreadPoolExecutor(len(devices)) as pool:
+        answers = list(pool.map(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices))
+    if any(answer.state == "off" for answer in answers) and _has_heartbeat(store, node, timing_of(settings).offline_s):
+        problem = f"reports off, but {node} is running: check the device's address and plug"
+        return [replace(answer, problem=problem) if answer.state == "off" else answer for answer in answers]
+    return answers
+
+
+def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
+    """Return whether the node writes its heartbeat within this time, which it does while it is online."""
+    until_s, seen = now_s() + within_s, read(store)[heartbeat_key(node)].revision
+    while now_s() < until_s:
+        if read(store)[heartbeat_key(node)].revision != seen:
+            return True
+        time.sleep(HEARTBEAT_POLL_S)
+    return False
+
+
+def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> DeviceStatus:
+    from hacore.drivers.fence_agents import PowerError, query_status
+
+    begin_s, state, problem = now_s(), "unknown", ""
+    try:
+        state = query_status(dump(device), begin_s + timeout_s)
+    except PowerError as unknown:
+        problem = str(unknown)
+    return DeviceStatus(level, device.agent, state, round(now_s() - begin_s, 1), problem)

@@ -10,8 +10,9 @@ from pathlib import Path
 from msgspec import convert
 from msgspec.structs import replace
 
-from hacore.api.apply import Configuration, check_configuration, place
-from hacore.api.cluster_file import ClusterFileError, group_levels, read_cluster_file
+from hacore.api.cluster_file import ClusterFileError, group_levels, locate, read_cluster_file
+from hacore.api.configuration import Configuration, Revision, check_consistency, check_definitions, place
+from hacore.api.edits import check_file
 from hacore.api.store_access import describe_service
 from hacore.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.documents.schema import (
@@ -80,7 +81,11 @@ def check_redundancy(
     fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
     settings = replace(convert(file.settings, Settings), fencing=fencing)
     configuration = place(empty, Configuration(settings, file.services, file.rules))
-    check_configuration(empty, file, configuration)
+    check_file(empty, file, configuration)
+    check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), locate)
+    for sid, resource in file.services.items():
+        with locate("services", sid, "config"):
+            check_definitions(sid, resource)
     start = settle(with_documents(empty, configuration.to_documents()), describe_service)
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)

@@ -71,16 +71,18 @@ def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSO
     return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
 
 
-def configure(sid: str, resource: Resource, options: ServiceOptions) -> Resource:
-    """Apply the options, and raise InvalidInputError unless the type of the service accepts the result."""
+def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: bool = False) -> Resource:
+    """Apply the options. Raises InvalidInputError unless the type of the service accepts what is new or changed."""
     from hacore.drivers.services import ServiceError, validate
 
     new = apply_options(resource, options)
-    try:
-        validate(sid, new.config)
-    except ServiceError as problem:
-        raise InvalidInputError(str(problem)) from None
-    validate_checks(sid, new)
+    if is_new or new.config != resource.config:
+        try:
+            validate(sid, new.config)
+        except ServiceError as problem:
+            raise InvalidInputError(str(problem)) from None
+    if is_new or (new.health, new.member_health) != (resource.health, resource.member_health):
+        validate_checks(sid, new)
     return new
 
 

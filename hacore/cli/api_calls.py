@@ -7,7 +7,7 @@ from functools import partial
 import click
 
 from hacore.api.cluster import Cluster
-from hacore.api.operation import Operation
+from hacore.api.control import Operation
 
 wait_option = click.option(
     "--wait",

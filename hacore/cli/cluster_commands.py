@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Literal
 import click
 from msgspec.structs import asdict
 
-from hacore.api.fencing import QUERY_TIMEOUT_S, format_parameters, list_agents
-from hacore.api.settings import SETTING_TYPES
+from hacore.api.cluster_file import SETTING_TYPES
+from hacore.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_agents
 from hacore.api.store_access import has_cluster
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.completion import node_argument

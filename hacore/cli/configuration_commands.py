@@ -10,9 +10,9 @@ from typing import IO, Any
 
 import click
 
-from hacore.api.apply import Applied
 from hacore.api.cluster_file import make_schema
-from hacore.api.rules import check_rules_file
+from hacore.api.configuration import check_rules_file
+from hacore.api.edits import Applied
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service

@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import click
 
-from hacore.api.planner import Planner
+from hacore.api.cluster import Planner
 from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.service_config import RequestedState
 from hacore.api.store_access import read_unchecked

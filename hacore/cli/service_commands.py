@@ -13,7 +13,7 @@ import click
 import msgspec
 from msgspec import to_builtins
 
-from hacore.api.services import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
+from hacore.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument

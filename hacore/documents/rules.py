@@ -20,7 +20,7 @@ Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
@@ -28,6 +28,7 @@ from math import inf
 from typing import Any, Literal, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from hacore.documents.checks import Check
 from hacore.documents.schema import RULES, DocumentError, parse
@@ -170,6 +171,25 @@ def list_named_services(rule: Rule) -> list[str]:
 def list_named_nodes(rule: Rule) -> list[str]:
     """Return all nodes that a rule names."""
     return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance) else []
+
+
+def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
+    """Return the rules without these services, and without the rules that have no meaning then."""
+    remaining: dict[str, Rule] = {}
+    for id_, rule in rules.items():
+        resources = [sid for sid in rule.resources if sid not in sids]
+        if not any(sid in sids for sid in list_named_services(rule)):
+            remaining[id_] = rule
+        elif isinstance(rule, StartOrder):
+            after = [sid for sid in rule.after if sid not in sids]
+            if resources and after:
+                remaining[id_] = replace(rule, resources=resources, after=after)
+        elif isinstance(rule, ResourceAffinity):
+            if len(resources) > 1:
+                remaining[id_] = replace(rule, resources=resources)
+        elif resources:
+            remaining[id_] = replace(rule, resources=resources)
+    return remaining
 
 
 def describe_rule(rule: Rule) -> str:

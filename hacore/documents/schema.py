@@ -207,11 +207,11 @@ class Resource(ServiceConfig, omit_defaults=True):
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
     proposed_config: dict[str, Any] = {}
-    """The configuration that `hacore set` is about to write. The other nodes report whether it runs there already."""
+    """Written only by `hacore set` of version 0.1.0: a configuration for which the other nodes must search."""
     proposal_id: str = ""
     """The request id of these reports; empty if no change is proposed."""
     searched_version: int = 0
-    """The version for which `hacore set` has collected these reports or waived them, so that the master need not."""
+    """The version for which the master need not search: by `hacore set --no-check`, or after these reports."""
 
     def __post_init__(self) -> None:
         for name, setting in _SERVICE_LIMITS:

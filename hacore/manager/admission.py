@@ -152,7 +152,7 @@ class _Admission:
             self._copy(sid)
 
     def _is_searched(self, entry: Admitted, resource: Resource) -> bool:
-        """Whether the search of `hacore set` is enough. That search leaves out the nodes that are not online."""
+        """Whether `hacore set` has waived the search. That does not cover a lost node whose services may still run."""
         is_complete = self.round_state.observations.lost <= self.round_state.find_ended_nodes()
         return is_complete and entry.version < resource.version == resource.searched_version
 

@@ -16,12 +16,7 @@ from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
-from hacore.documents.node_reports import (
-    PREREQUISITES_REPORT,
-    PRESENCE_REPORT,
-    collect_reports,
-    describe_doubtful_start,
-)
+from hacore.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     RESOURCES,
@@ -31,7 +26,6 @@ from hacore.documents.schema import (
     Resource,
     ServiceRecord,
     Status,
-    admitted_of,
     dump,
     lrm_key,
     lrm_of,
@@ -435,12 +429,6 @@ def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None
             raise RefusedError(conflicts[sid])
 
 
-def check_resources(snapshot: Snapshot, resources: dict[str, Resource], describe: Describer) -> dict[str, Resource]:
-    """Return ``resources`` if they may replace the document. Raises RefusedError."""
-    check_change(snapshot, with_documents(snapshot, {RESOURCES: dump(resources)}), describe)
-    return resources
-
-
 def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
     """Return the services that are configured to use what another one holds, and what to do about each.
 
@@ -496,33 +484,3 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
-
-
-def is_search_needed(snapshot: Snapshot, sid: str, new: Resource, describe: Describer) -> bool:
-    """Whether the other nodes must search for a changed configuration. A new service is searched for anyway."""
-    old = resources_of(snapshot)[sid]
-    if new.state == "ignored" or sid not in status_of(snapshot).services or new.config == old.config:
-        return False
-    in_effect = admitted_of(snapshot).get(sid) or old
-    return not describe(sid, in_effect.config).includes(describe(sid, new.config))
-
-
-def collect_proposal_reports(snapshot: Snapshot, resource: Resource) -> dict[str, str]:
-    """Return by other node whether the proposed configuration runs there; "" if the node has not reported yet."""
-    return collect_reports(snapshot, status_of(snapshot), resource.proposal_id, resource.node)
-
-
-def check_absent_elsewhere(snapshot: Snapshot, sid: str, new: Resource) -> None:
-    """Raise RefusedError unless every other node in operation has reported ``new`` as absent."""
-    stored = resources_of(snapshot)[sid]
-    if not stored.proposal_id or stored.proposed_config != new.config:
-        raise RefusedError(f"{sid} was changed by another command meanwhile; run this one again")
-    reports = collect_proposal_reports(snapshot, stored)
-    override = "if you are sure that it does not run there, add --no-check"
-    for answer, problem in (
-        ("running", f"already runs on {{}}; stop it there, or {override}"),
-        ("unknown", f"could not be checked on {{}}; see the log of hacore there, or {override}"),
-        ("", f"was not checked in time on {{}}; see `hacore status`, or {override}"),
-    ):
-        if nodes := ", ".join(node for node, report in reports.items() if report == answer):
-            raise RefusedError(f"{sid} was not changed, because its new configuration {problem.format(nodes)}")

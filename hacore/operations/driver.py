@@ -165,7 +165,17 @@ class ServiceType(ABC):
     @staticmethod
     @abstractmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started."""
+        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started.
+
+        Does no input or output, so all machines get the same answer.
+        """
+
+    @staticmethod  # noqa: B027 - optional
+    def check_definition(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if valid settings contradict what this machine has installed, such as an agent.
+
+        Commands call this only for a new service, and for new settings that take effect at a start.
+        """
 
     @staticmethod
     @abstractmethod

@@ -7,6 +7,7 @@ docs/howto/service-type.md.
 from __future__ import annotations
 
 from hacore.drivers.services.registry import (
+    check_definition,
     create_driver,
     describe_service,
     find_driver,
@@ -43,6 +44,7 @@ __all__ = [
     "StartRefusedError",
     "Starters",
     "TypeSettings",
+    "check_definition",
     "create_driver",
     "describe_service",
     "find_driver",

@@ -67,10 +67,14 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` for a wrong setting; if this machine has the resource, also for an unsafe one."""
+        """Raise :class:`ServiceError` for a wrong name or setting."""
         DrbdSettings.parse(sid, config)
         if re.fullmatch(r"all|(minor-)?\d+", _name(sid)):
             raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
+
+    @staticmethod
+    def check_definition(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if this machine has the resource, and its options can lose data."""
         if files := _read_files(sid):
             _require_safe(sid, files, _read_state(sid))
 

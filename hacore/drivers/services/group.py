@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from hacore.drivers.services.registry import find_type, list_parts
-from hacore.operations.driver import Config, Part, ServiceError, ServiceType, StartRefusedError
+from hacore.operations.driver import Config, Part, ServiceError, ServiceType
 
 
 def _name(sid: str) -> str:
@@ -58,8 +58,6 @@ class GroupType(ServiceType):
         for part in parts:
             try:
                 find_type(part.sid).validate(*part)
-            except StartRefusedError:  # the mistake is not in the part's settings
-                raise
             except ServiceError as problem:
                 raise ServiceError(
                     f"{problem}; a group defines its own members, with --set {_name(part.sid)}.KEY=VALUE"

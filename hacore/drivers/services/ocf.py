@@ -217,11 +217,14 @@ class OcfDriver(Inspectable):
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` for a malformed configuration; if the agent is installed, also for wrong
-        parameters."""
-        parameters = OcfSettings.parse(sid, config).parameters
+        """Raise :class:`ServiceError` for a malformed configuration."""
+        OcfSettings.parse(sid, config)
+
+    @staticmethod
+    def check_definition(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if the agent is installed, and its meta-data reject the parameters."""
         if _agent_path(sid, config).exists():
-            _validate_with_meta_data(sid, config, parameters)
+            _validate_with_meta_data(sid, config, _check_parameters(sid, config))
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:

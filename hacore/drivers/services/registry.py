@@ -70,6 +70,11 @@ def validate(sid: str, config: Config) -> None:
     find_type(sid).validate(sid, config)
 
 
+def check_definition(sid: str, config: Config) -> None:
+    """See :meth:`ServiceDriver.check_definition`. ``sid`` is no group."""
+    find_type(sid).check_definition(sid, config)
+
+
 def list_exclusive_uses(sid: str, config: Config) -> list[str]:
     """Return the id of the service and what it uses exclusively; only the id if its configuration is invalid.
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hacore.api.planner import Planner
+from hacore.api.cluster import Planner
 from hacore.documents.node_reports import CHECKS_REPORT
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.documents.schema import RULES, Resource, dump

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, validate
+from hacore.drivers.services import Config, ServiceError, check_definition, validate
 from hacore.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
@@ -338,6 +338,6 @@ def test_other_kinds_of_units_are_refused(sid: str) -> None:
 def test_agents_that_need_promotion_are_refused() -> None:
     for name in ("conntrackd", "galera"):
         with pytest.raises(ServiceError, match="works only as a promotable clone"):
-            validate("ocf:it", {"agent": f"heartbeat:{name}"})
+            check_definition("ocf:it", {"agent": f"heartbeat:{name}"})
     for name in ("pgsql", "mysql"):
-        validate("ocf:it", {"agent": f"heartbeat:{name}"})
+        check_definition("ocf:it", {"agent": f"heartbeat:{name}"})

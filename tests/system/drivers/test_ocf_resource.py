@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, ocf, validate
+from hacore.drivers.services import Config, ServiceError, check_definition, ocf, validate
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses
@@ -42,6 +42,7 @@ def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
 def test_dummy(resource: ServiceCalls, tmp_path: Path) -> None:
     config = {"agent": "heartbeat:Dummy", "parameters": {"state": f"{tmp_path}/state"}}
     validate(SID, config)
+    check_definition(SID, config)
     assert not resource.probe(SID, config)
     for _ in range(2):
         resource.start(SID, config)
@@ -65,6 +66,7 @@ def test_killed_service_is_broken_until_stopped(resource: ServiceCalls, tmp_path
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "ocf:heartbeat:anything", "parameters": parameters}
     validate(SID, config)
+    check_definition(SID, config)
     resource.start(SID, config)
     try:
         assert resource.probe(SID, config)
@@ -129,6 +131,7 @@ def test_ip_address(resource: ServiceCalls, agent: "FakeAgent", namespace: str) 
         return subprocess.run(["ip", "-n", namespace, "address"], check=True, capture_output=True, text=True).stdout
 
     validate(SID, config)
+    check_definition(SID, config)
     assert not resource.probe(SID, config)
     resource.start(SID, config)
     assert "192.0.2.7/24" in addresses()
@@ -158,7 +161,7 @@ def test_ip_address(resource: ServiceCalls, agent: "FakeAgent", namespace: str) 
 )
 def test_parameters_are_checked_with_the_agents_meta_data(config: dict[str, Any], message: str) -> None:
     with pytest.raises(ServiceError) as error:
-        validate(SID, config)
+        check_definition(SID, config)
     assert str(error.value) == f"{SID}: {message}"
 
 
@@ -187,6 +190,7 @@ def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], m
 def test_configuration_is_valid_without_the_agent(resource: ServiceCalls) -> None:
     config = {"agent": "test:NoSuch", "parameters": {"any": 1}}
     validate(SID, config)
+    check_definition(SID, config)
     asked: tuple[Callable[[], object], ...] = (
         lambda: resource.probe(SID, config),
         lambda: resource.start(SID, config),
@@ -378,4 +382,4 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: ServiceCall
 def test_invalid_meta_data_is_reported(agent: FakeAgent, meta_data: str) -> None:
     agent.write(f"printf '{meta_data}'")
     with pytest.raises(ServiceError, match=r"^ocf:it: cannot parse the meta-data of test:it"):
-        validate(SID, agent.config)
+        check_definition(SID, agent.config)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hacore.api.services import check_new_service
+from hacore.api.configuration import check_new_service
 from hacore.documents.schema import Resource
 from hacore.drivers.services import MoveFailedError, ServiceError, proxmox
 from hacore.errors import RefusedError

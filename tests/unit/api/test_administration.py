@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.api.fencing import DeviceStatus
 from hacore.api.members import create_cluster
+from hacore.api.node_queries import DeviceStatus
 from hacore.api.timing import preview_timing
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
 from hacore.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
@@ -32,12 +32,13 @@ def test_rule_is_planned_added_and_removed(api: Cluster) -> None:
         api.remove_rule("home")
 
 
-def test_contradiction_is_reported_but_a_cycle_is_refused(api: Cluster) -> None:
+def test_contradiction_and_cycle_are_refused(api: Cluster) -> None:
     pair = ["proc:web", "proc:db"]
     api.add_rule("near", ResourceAffinity(pair, "positive"))
-    assert api.add_rule("far", ResourceAffinity(pair, "negative")).infeasible.keys() == {"near", "far"}
+    with pytest.raises(RefusedError, match="rule far would switch off rule near"):
+        api.add_rule("far", ResourceAffinity(pair, "negative"))
     api.add_rule("first", StartOrder(["proc:web"], ["proc:db"]))
-    with pytest.raises(RefusedError, match="was not added"):
+    with pytest.raises(RefusedError, match="rule second would"):
         api.add_rule("second", StartOrder(["proc:db"], ["proc:web"]))
     with pytest.raises(InvalidInputError, match="named twice"):
         ResourceAffinity(pair * 2, "positive")

@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 
 from hacore import Cluster
+from hacore.api.control import Operation
 from hacore.api.goals import Progress
-from hacore.api.operation import Operation
-from hacore.api.services import Removal
 from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, PRESENCE_REPORT
 from hacore.documents.schema import COMMANDS, RULES, lrm_key
 from hacore.drivers.services.local_host import StartedConfigs
@@ -115,7 +114,8 @@ def test_wait_for_a_change_includes_its_restart(api: Cluster, cluster: FakeClust
 
 def test_wait_fails_when_the_service_is_removed(api: Cluster) -> None:
     addition = api.add(NEW, "node1", command="x")
-    assert api.remove(NEW) == Removal("node1", None)
+    removal = api.remove(NEW)
+    assert (removal.node, removal.state) == ("node1", None)
     with pytest.raises(OperationFailedError):
         addition.wait(60)
 
@@ -146,7 +146,8 @@ def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeC
     with cluster.run_master():
         with pytest.raises(RefusedError):
             api.remove(WEB)
-        assert api.remove(WEB, if_running="stop") == Removal("node1", "stopped")
+        removal = api.remove(WEB, if_running="stop")
+    assert (removal.node, removal.state) == ("node1", "stopped")
 
 
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:

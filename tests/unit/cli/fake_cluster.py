@@ -152,7 +152,7 @@ class FakeCluster:
             slept_s.append(duration_s)
             act()
 
-        with patch.multiple("hacore.api.operation", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s)):
+        with patch.multiple("hacore.api.control", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s)):
             yield
 
 

@@ -132,7 +132,7 @@ def test_usage_errors(cluster: FakeCluster) -> None:
 
 
 def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.fencing.HEARTBEAT_POLL_S", 0.01)
+    monkeypatch.setattr("hacore.api.node_queries.HEARTBEAT_POLL_S", 0.01)
     cluster.put(SETTINGS, {"timing": {"round_s": 0.02, "call_timeout_s": 0.01}})  # the wait for a heartbeat is short
     for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
         write_fence_agent(agents / f"fence_{name}", script)

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from hacore.documents.schema import RESOURCES, RULES
@@ -50,14 +51,30 @@ def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_pat
     assert cluster.value(RULES)["proxy"]["check"] == check
 
 
-def test_adding_a_rule_reports_contradictions(cluster: FakeCluster) -> None:
-    cluster.put(RULES, {"pair": PAIR})
-    assert cluster.run_ok("rules", "add", "apart", "proc:web", "proc:db", "--apart").splitlines() == [
-        "added apart: proc:web proc:db apart",
-        "not followed: apart  proc:web and proc:db would be together and apart: pair, apart",
-        "not followed: pair   proc:web and proc:db would be together and apart: pair, apart",
-    ]
-    assert {line.split()[1] for line in cluster.run_ok("rules").splitlines()} == {"infeasible"}
+@pytest.mark.parametrize(
+    ("existing", "words", "added"),
+    [
+        (PAIR, "proc:web proc:db --apart", APART),
+        (HOME, "proc:web proc:db --apart", APART),
+        (PAIR, "proc:db --on node1=2 --on node2 --strict", HOME),
+    ],
+)
+def test_rule_that_would_switch_off_another_is_refused(
+    cluster: FakeCluster, tmp_path: Path, existing: dict[str, Any], words: str, added: dict[str, Any]
+) -> None:
+    cluster.write(**{RULES: {"old": existing}, RESOURCES: {sid: resource("node1") for sid in PAIR["resources"]}})
+    file = tmp_path / "cluster.toml"
+    file.write_bytes(msgspec.toml.encode({"rules": {"new": added}}))
+    for command in (("rules", "add", "new", *words.split()), ("apply", str(file))):
+        assert "rule new would switch off rule old" in cluster.run_refused(*command)
+        assert "rule new would switch off rule old" in cluster.run_refused(*command, "--dry-run")
+
+
+def test_existing_contradiction_blocks_no_other_change(cluster: FakeCluster) -> None:
+    cluster.put(RULES, {"pair": PAIR, "apart": APART})
+    output = cluster.run_ok("rules", "add", "other", "proc:x", "--on", "node1")
+    assert output.count("not followed") == 2
+    cluster.run_ok("rules", "remove", "apart")
 
 
 def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:

@@ -448,7 +448,7 @@ def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object]
 
 
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.operation.time_of_day_s", lambda: 1000.0)
+    monkeypatch.setattr("hacore.api.control.time_of_day_s", lambda: 1000.0)
     monkeypatch.setattr("hacore.cli.status_commands.time_of_day_s", lambda: 1300.0)
     cluster.run_ok("node-maintenance", "enable", "node2")
     cluster.run_round({}, frozenset({"node1"}))

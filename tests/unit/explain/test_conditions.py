@@ -10,8 +10,8 @@ import pytest
 
 from hacore import Cluster
 from hacore.api import doctor, metrics, status_reader, store_checks
+from hacore.api.control import Operation
 from hacore.api.goals import request_progress
-from hacore.api.operation import Operation
 from hacore.config.store_backends import CorosyncError, SqliteBackend
 from hacore.documents.checks import UNMONITORED
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS

@@ -1,0 +1,570 @@
+"""The configuration of a cluster (services, rules, settings and fence devices), and the one way to write it.
+
+Every command that changes the configuration passes an :data:`Edit` to :func:`write_configuration`, which
+
+1. reads the documents, and applies the edit,
+2. checks the result, first by the documents alone, then with this machine's drivers, fence agents and corosync,
+3. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
+
+Only what the edit changes is checked. So an existing problem never blocks another change, such as the way out of it.
+The daemons do not depend on these checks: see :mod:`hacore.manager.admission`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import chain, combinations
+from pathlib import Path
+from typing import IO, Literal, NamedTuple, Self, TypeAlias
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from hacore.api.arguments import get_configured, refuse_group_member, require_member
+from hacore.api.cluster_file import Difference, find_differences, format_key, to_tables
+from hacore.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
+from hacore.api.service_config import changed_start_settings
+from hacore.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
+from hacore.config.directory import timing_of
+from hacore.config.machine import load_config, state_path
+from hacore.documents.node_reports import describe_doubtful_start, sizes_of
+from hacore.documents.redaction import find_masks, mask_secrets
+from hacore.documents.rules import (
+    Rule,
+    Rules,
+    compile_rules,
+    drop_services,
+    list_named_nodes,
+    list_named_services,
+    parse_rules,
+    rules_of,
+)
+from hacore.documents.schema import (
+    ADMITTED,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATUS,
+    DocumentError,
+    FenceDevice,
+    Resource,
+    ServiceConfig,
+    Settings,
+    dump,
+    members_of,
+    resources_of,
+    settings_of,
+)
+from hacore.documents.validation import find_invalid_parts, leave_out_invalid
+from hacore.drivers.fence_agents import AgentMetadata, identify_target
+from hacore.drivers.services.local_host import open_service
+from hacore.errors import InvalidInputError, RefusedError
+from hacore.explain.conditions import Condition, WarningCode
+from hacore.explain.findings import refuse_failures
+from hacore.linux.clock import now_s
+from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, plan, with_documents
+from hacore.protocol.requests import JSON, Snapshot
+
+READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED)
+"""The documents on which an edit and its checks depend."""
+DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if their software coordinates the writes"
+
+
+class Configuration(NamedTuple):
+    """The documents that operators write, and that a cluster file determines."""
+
+    settings: Settings
+    services: dict[str, Resource]
+    rules: dict[str, Rule]
+
+    @classmethod
+    def from_snapshot(cls, snapshot: Snapshot) -> Self:
+        return cls(settings_of(snapshot), resources_of(snapshot), rules_of(snapshot))
+
+    def to_documents(self) -> dict[str, JSON]:
+        return {SETTINGS: dump(self.settings), RESOURCES: dump(self.services), RULES: dump(self.rules)}
+
+    def with_service(self, sid: str, resource: Resource) -> Self:
+        """Return the configuration with this service added or replaced."""
+        return self._replace(services={**self.services, sid: resource})
+
+    def without_service(self, sid: str) -> Self:
+        """Return the configuration without this service. The rules stay as they are."""
+        return self._replace(services={other: kept for other, kept in self.services.items() if other != sid})
+
+    def with_rules(self, rules: Rules) -> Self:
+        """Return the configuration with these rules added or replaced."""
+        return self._replace(rules={**self.rules, **rules})
+
+    def with_fence_devices(self, levels: Mapping[str, list[list[FenceDevice]]]) -> Self:
+        """Return the configuration in which these nodes have these levels of devices."""
+        fencing = {node: kept for node, kept in {**self.settings.fencing, **levels}.items() if kept}
+        return self._replace(settings=replace(self.settings, fencing=fencing))
+
+
+Edit: TypeAlias = Callable[[Snapshot, Configuration], Configuration]
+"""Returns the new configuration, given the documents and the current one. It may be called again after a conflict."""
+
+Locator: TypeAlias = Callable[..., AbstractContextManager[object]]
+"""Returns a context that adds a place in a cluster file to errors, as ``cluster_file.locate`` does."""
+
+
+def _without_place(*_: str) -> AbstractContextManager[object]:
+    return nullcontext()
+
+
+# --------------------------------------------------------------------------------------------------------- reading
+
+
+def config(cluster: StoreConnection, sid: str | None = None) -> dict[str, ServiceConfig]:
+    """Return the configuration of all services, or of one, by id. Raises NotFoundError."""
+    configured = resources_of(read(cluster.store))
+    shown = {sid: get_configured(configured, sid)} if sid else dict(sorted(configured.items()))
+    masked = {name: mask_secrets(asdict(resource)) for name, resource in shown.items()}
+    return msgspec.convert(masked, dict[str, ServiceConfig])
+
+
+def settings(cluster: StoreConnection) -> Settings:
+    """Return the cluster's settings. The field ``fencing`` may contain passwords."""
+    return settings_of(read(cluster.store))
+
+
+@dataclass(frozen=True, slots=True)
+class RuleReport:
+    """Rules by id, and the reasons why some of them cannot be followed. The master follows the others."""
+
+    rules: Rules
+    infeasible: Mapping[str, list[str]]
+
+    def status_of(self, id_: str) -> Literal["followed", "infeasible", "disabled"]:
+        return "disabled" if self.rules[id_].disable else "infeasible" if id_ in self.infeasible else "followed"
+
+
+def rules(cluster: StoreConnection) -> RuleReport:
+    """Return the rules, and which of them cannot be followed."""
+    seen = read(cluster.store)
+    current = rules_of(seen)
+    return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
+
+
+def check_rules_file(source: IO[str]) -> RuleReport:
+    """Check ``{"nodes": [...], "rules": ...}`` in a JSON file, without a cluster. Raises DocumentError."""
+    try:
+        value = json.load(source)
+    except (ValueError, RecursionError) as problem:
+        raise DocumentError(f"{source.name}: this is not JSON: {problem}") from None
+    if not isinstance(value, dict) or not isinstance(value.get("nodes"), dict | list):
+        raise DocumentError(f'{source.name}: write {{"nodes": [...], "rules": [...]}}')
+    parsed = parse_rules(value.get("rules"), f"{source.name}: rules")
+    return RuleReport(parsed, compile_rules(parsed, [str(node) for node in value["nodes"]]).infeasible)
+
+
+class Export(NamedTuple):
+    """A cluster file, and the reasons why it could not be applied to an empty cluster as it is."""
+
+    text: str
+    warnings: tuple[str, ...]
+
+
+def export(cluster: StoreConnection, *, secrets: bool = False) -> Export:
+    """Return the configuration as a cluster file. Without ``secrets``, passwords and environment variables are masked.
+
+    Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
+    """
+    seen = read_valid(cluster)
+    tables = to_tables(*Configuration.from_snapshot(seen))
+    if not secrets:  # only within these, because a service or a rule may be named like a secret
+        checks = [rule["check"] for rule in tables["rules"].values() if "check" in rule]
+        for entry in chain(tables["services"].values(), checks, *tables["fence_devices"].values()):
+            entry.update(mask_secrets(entry))
+    if any(service.memory for service in resources_of(seen).values()):
+        sizes = sizes_of(seen, {}).nodes
+        tables["node_memory"] = {node: f"{sizes[node].maxmem >> 20}M" for node in members_of(seen) if node in sizes}
+    try:
+        text = msgspec.toml.encode({"nodes": members_of(seen), **tables}).decode()
+    except TypeError:
+        raise RefusedError("a value is null, which TOML lacks; see `hacore config` and `hacore settings`") from None
+    warnings = [f"{format_key(key)} is masked; to show it, add --secrets" for key in find_masks(tables)]
+    warnings += (
+        f"rule {id_} names {sid}, which does not exist; remove that from the file"
+        for id_, rule in rules_of(seen).items()
+        for sid in list_named_services(rule)
+        if sid not in tables["services"]
+    )
+    return Export(text, tuple(warnings))
+
+
+def read_valid(cluster: StoreConnection) -> Snapshot:
+    """Read all documents. Raises RefusedError while a part of the configuration is invalid."""
+    seen = read_unchecked(cluster.store)
+    for part in find_invalid_parts(seen):
+        if part.key in READ_KEYS:
+            raise RefusedError(f"{part}; `hacore status` shows how to repair that")
+    return leave_out_invalid(seen)
+
+
+# --------------------------------------------------------------------------------------------------------- writing
+
+
+@dataclass(frozen=True)
+class Revision:
+    """A checked change of the configuration."""
+
+    snapshot: Snapshot
+    """The documents before the change."""
+    old: Configuration
+    new: Configuration
+    warnings: tuple[Condition, ...] = ()
+
+    @cached_property
+    def result(self) -> Snapshot:
+        """The documents after the change, before any daemon has reacted."""
+        return with_documents(self.snapshot, _find_writes(self.old, self.new))
+
+    @cached_property
+    def differences(self) -> tuple[Difference, ...]:
+        return tuple(find_differences(to_tables(*self.old), to_tables(*self.new)))
+
+    @cached_property
+    def plan(self) -> Plan:
+        """What the master does because of the change."""
+        return plan(self.snapshot, self._apply_to_settled, describe=describe_service)
+
+    def _apply_to_settled(self, settled: Snapshot) -> Snapshot:
+        # A plan first completes the queued commands and the moves in progress, which change nodes and states.
+        current, services = resources_of(settled), {}
+        for sid, resource in self.new.services.items():
+            old = self.old.services.get(sid)
+            if resource == old:
+                services[sid] = current[sid]
+            elif old and current[sid].node != old.node:
+                services[sid] = replace(resource, node=current[sid].node)
+            else:
+                services[sid] = resource
+        without_rebalancing = replace(self.new.settings, rebalance=False)
+        return with_documents(settled, Configuration(without_rebalancing, services, self.new.rules).to_documents())
+
+
+def write_configuration(
+    cluster: StoreConnection, edit: Edit, *, dry_run: bool = False, locate: Locator = _without_place
+) -> Revision:
+    """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
+
+    Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
+    """
+    machine = _MachineChecks(cluster.directory, locate)
+    attempts: list[Revision] = []
+
+    def attempt(snapshot: Snapshot) -> dict[str, JSON]:
+        revision = revise(snapshot, edit, locate)
+        attempts.append(Revision(snapshot, revision.old, revision.new, tuple(machine.run(revision))))
+        return _find_writes(revision.old, revision.new)
+
+    if dry_run:
+        attempt(read(cluster.store))
+    else:
+        update_all(cluster.store, attempt, READ_KEYS)
+    return attempts[-1]
+
+
+def restore_configuration(cluster: StoreConnection, undo: Edit) -> Snapshot:
+    """Write an edit that only undoes the caller's own, and return the documents before that. Raises StoreError.
+
+    Nothing is checked, because a problem of the earlier configuration must not keep a refused change in place.
+    """
+    attempts: list[Snapshot] = []
+
+    def attempt(snapshot: Snapshot) -> dict[str, JSON]:
+        attempts.append(snapshot)
+        old = Configuration.from_snapshot(snapshot)
+        return _find_writes(old, undo(snapshot, old))
+
+    update_all(cluster.store, attempt, READ_KEYS)
+    return attempts[-1]
+
+
+def _find_writes(old: Configuration, new: Configuration) -> dict[str, JSON]:
+    stored = old.to_documents()
+    return {key: value for key, value in new.to_documents().items() if value != stored[key]}
+
+
+# ----------------------------------------------------------------------------------------- checks of the documents
+
+
+def revise(snapshot: Snapshot, edit: Edit, locate: Locator = _without_place) -> Revision:
+    """Return the edit's result, with a node for each service, if it passes the checks that need no machine."""
+    old = Configuration.from_snapshot(snapshot)
+    revision = Revision(snapshot, old, place(snapshot, edit(snapshot, old)))
+    check_consistency(revision, locate)
+    _check_rules_are_followed(revision, locate)
+    return revision
+
+
+def place(snapshot: Snapshot, new: Configuration) -> Configuration:
+    """Return the configuration with a node for each service, chosen by its own rules and settings."""
+    if all(resource.node for resource in new.services.values()):
+        return new
+    return new._replace(services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
+
+
+def check_consistency(revision: Revision, locate: Locator) -> None:
+    """Raise an error if the change names an unknown node, or if the master would hold it back."""
+    snapshot, old, new = revision.snapshot, revision.old, revision.new
+    for sid in sorted(new.services.keys() - old.services.keys()):
+        with locate("services", sid, "node"):
+            require_member(snapshot, new.services[sid].node)
+    for node, _ in _list_new_devices(revision):
+        with locate("fence_devices", node):
+            require_member(snapshot, node)
+    for id_, rule in _find_new_rules(revision).items():
+        with locate("rules", id_):
+            for node in list_named_nodes(rule):
+                require_member(snapshot, node)
+            for sid in list_named_services(rule):
+                refuse_group_member(new.services, sid)
+    if new.services != old.services:
+        check_change(snapshot, revision.result, describe_service)
+
+
+def _check_rules_are_followed(revision: Revision, locate: Locator) -> None:
+    """Raise RefusedError if the master would ignore a new rule, or an existing one because of a new rule."""
+    new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
+    if not new_rules:
+        return
+    ignored_before = compile_rules(revision.old.rules, nodes).infeasible
+    ignored = compile_rules(revision.new.rules, nodes).infeasible
+    reasons = {id_: found for id_, found in sorted(ignored.items()) if id_ not in ignored_before}
+    if not reasons:
+        return
+    # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
+    victim = min(reasons, key=lambda id_: id_ in new_rules)
+    reason = reasons[victim][0]
+    if victim in new_rules:
+        culprit, problem = victim, "would not be followed"
+    else:
+        culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
+        problem = f"would switch off rule {victim}"
+    with locate("rules", culprit):
+        raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore rules`")
+
+
+def _find_new_rules(revision: Revision) -> dict[str, Rule]:
+    """Return the rules that are added or changed, other than by the removal of a service."""
+    old, new = revision.old, revision.new
+    remaining = drop_services(old.rules, old.services.keys() - new.services.keys())
+    return {id_: rule for id_, rule in new.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
+
+
+def _list_new_devices(revision: Revision) -> list[tuple[str, FenceDevice]]:
+    before, after = _list_devices(revision.old.settings), _list_devices(revision.new.settings)
+    return [entry for entry in after if after.count(entry) > before.count(entry)]
+
+
+def _list_devices(settings: Settings) -> list[tuple[str, FenceDevice]]:
+    """Return all fence devices, each with its node."""
+    return [(node, device) for node, levels in settings.fencing.items() for device in chain.from_iterable(levels)]
+
+
+def list_newly_managed(revision: Revision) -> list[str]:
+    """Return the services that are added, or no longer ignored."""
+    return sorted(_list_managed(revision.new.services).keys() - _list_managed(revision.old.services).keys())
+
+
+def _list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
+    return {sid: resource for sid, resource in resources.items() if resource.state != "ignored"}
+
+
+# ------------------------------------------------------------------------------------------ checks on this machine
+
+
+class _MachineChecks:
+    """The checks that need this machine's drivers, fence agents or corosync.
+
+    Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
+    """
+
+    def __init__(self, directory: Path, locate: Locator) -> None:
+        self._directory, self._locate = directory, locate
+        self._warnings: dict[str, tuple[Condition, ...]] = {}
+        self._metadata: dict[str, AgentMetadata] = {}
+
+    def run(self, revision: Revision) -> Iterator[Condition]:
+        """Yield the warnings. Raises InvalidInputError, RefusedError and PowerError."""
+        old, new = revision.old, revision.new
+        check_disks(old.services, new.services)
+        newly_managed = list_newly_managed(revision)
+        for sid, resource in new.services.items():
+            if sid in newly_managed or sid not in old.services or old.services[sid].config != resource.config:
+                key = repr((sid, resource.config))
+                if key not in self._warnings:
+                    self._warnings[key] = tuple(self._check_service(revision, sid, is_new=sid in newly_managed))
+                yield from self._warnings[key]
+        for node, device in _list_new_devices(revision):
+            with self._locate("fence_devices", node):
+                self._check_device(node, device, new.settings)
+        if new.settings.timing != old.settings.timing:
+            with self._locate("settings", "timing"):
+                yield from _check_timing(self._directory, new.settings)
+
+    def _check_service(self, revision: Revision, sid: str, *, is_new: bool) -> Iterator[Condition]:
+        old, services = revision.old.services.get(sid), revision.new.services
+        with self._locate("services", sid, "config"):
+            check_definitions(sid, services[sid], old)
+        if is_new:
+            yield from _warn_of_old_instance(self._directory, sid, services[sid])
+        if is_new or (old and _manages_more(sid, old, services[sid])):
+            yield from check_new_service(self._directory, sid, services, members_of(revision.snapshot))
+
+    def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
+        from hacore.drivers.fence_agents import validate_device
+
+        key = repr(device)
+        if key not in self._metadata:
+            self._metadata[key] = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
+        others = _list_devices(settings)
+        others.remove((node, device))
+        _require_new_target(device, self._metadata[key], others)
+
+
+def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
+    """Whether the service is managed, and gets another unit, address or the like."""
+    return new.state != "ignored" and not describe_service(sid, old.config).includes(describe_service(sid, new.config))
+
+
+def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
+    """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
+    from hacore.drivers.services import ServiceError, check_definition, list_parts
+
+    before = {}
+    if old:
+        with suppress(ServiceError):  # the change may repair it
+            before = dict(list_parts(sid, old.config))
+    try:
+        for part, settings in list_parts(sid, new.config):
+            if part not in before or changed_start_settings(before[part], settings):
+                check_definition(part, settings)
+    except ServiceError as problem:
+        raise InvalidInputError(str(problem)) from None
+
+
+def check_new_service(
+    directory: Path, sid: str, configured: Mapping[str, Resource], nodes: Collection[str]
+) -> tuple[Condition, ...]:
+    """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service.
+
+    ``configured`` has the new service and all others.
+    """
+    from hacore.drivers.services import NoSuchServiceError, ServiceError
+    from hacore.reports.collectors import find_missing
+
+    if not (node := load_config(directory).node):
+        return ()
+    home, resource, risk = state_path(directory, node), configured[sid], ""
+    _refuse_coupling(home, node, sid, configured)
+    try:
+        service = open_service(sid, resource.config, home, node)
+        if refusal := service.check_starters().explain(sid, nodes):
+            raise RefusedError(refusal)
+        risk = service.check_recovery()
+    except NoSuchServiceError as problem:
+        raise RefusedError(str(problem)) from None
+    except ServiceError:
+        pass  # the service may not be installed here, and each start checks again
+    lack = find_missing(home, node, {sid: resource.config}).get(sid)
+    texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: lack and describe_doubtful_start(node, lack)}
+    return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
+
+
+def _refuse_coupling(home: Path, node: str, sid: str, configured: Mapping[str, Resource]) -> None:
+    """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
+    from hacore.drivers.services import ServiceError
+
+    others = {name: other for name, other in configured.items() if name != sid and other.state != "ignored"}
+    for name, other in others.items():
+        with suppress(ServiceError):
+            service = open_service(sid, configured[sid].config, home, node)
+            if coupling := service.find_coupling(open_service(name, other.config, home, node)):
+                advice = f"manage only one of them, or run `hacore remove {name}` and add both as one group"
+                raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
+
+
+def _warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[Condition]:
+    """Yield a warning if the service was left running with other settings. Only its own node has that record."""
+    from hacore.drivers.services import ServiceError
+    from hacore.drivers.services.local_host import StartedConfigs
+
+    if load_config(directory).node not in {"", resource.node}:
+        return
+    with suppress(ServiceError):
+        started = StartedConfigs(state_path(directory, resource.node)).read(sid)
+        if started and (changed := changed_start_settings(started, resource.config)):
+            advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
+            yield Condition(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
+
+
+def check_disks(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> None:
+    """Raise RefusedError if an added or changed service has a guest that writes to the disk of another guest."""
+    # The master cannot check this, because the disks are named in files on the nodes.
+    before = _list_managed(old)
+    changed = [sid for sid, it in _list_managed(new).items() if sid not in before or before[sid].config != it.config]
+    if conflict := next(find_disk_conflicts(new, changed), ""):
+        raise RefusedError(f"{conflict}; {DISK_ADVICE}")
+
+
+def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]) -> Iterator[str]:
+    """Yield the conflicts in which one of ``sids`` takes part, by the files that this machine has."""
+    managed = _list_managed(resources)
+    own = _read_disks({sid: it for sid, it in managed.items() if sid in sids})
+    if not any(own.values()):
+        return
+    others = _read_disks({sid: it for sid, it in managed.items() if sid not in sids})
+    for (first, disks), (second, other_disks) in combinations((own | others).items(), 2):
+        if first in own:
+            for disk in sorted(disks.keys() & other_disks.keys()):
+                if not (disks[disk] and other_disks[disk]):
+                    yield f"{first} and {second} both write to {disk}, which would destroy its data"
+
+
+def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
+    """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
+    from hacore.drivers.services import ServiceError, list_parts
+    from hacore.drivers.services.libvirt import read_disks
+
+    disks = {}
+    for sid, resource in resources.items():
+        parts = []
+        with suppress(ServiceError):
+            parts = list_parts(sid, resource.config)
+        for part in parts:
+            if part.sid.startswith("libvirt:"):
+                with suppress(ServiceError):
+                    disks[part.sid] = read_disks(*part)
+    return disks
+
+
+def _require_new_target(device: FenceDevice, metadata: AgentMetadata, others: list[tuple[str, FenceDevice]]) -> None:
+    """Raise RefusedError if the device switches what another one does already."""
+    # If that is another node's, fencing would switch off the wrong node, and recover services that still run.
+    target = identify_target(metadata, device.parameters)
+    for node, other in others:
+        if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
+            raise RefusedError(
+                f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
+                f"another node, run `hacore fencing remove {node}` first"
+            )
+
+
+def _check_timing(directory: Path, new: Settings) -> list[Condition]:
+    """Return the warnings about a new timing. Raises InvalidInputError and RefusedError."""
+    from hacore.api.store_checks import check_corosync
+
+    timing_of(new)
+    return [
+        Condition(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
+        for finding in refuse_failures(check_corosync(directory, new))
+    ]

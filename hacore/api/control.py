@@ -1,0 +1,268 @@
+"""Operations that the daemons carry out later, and the commands for the master: moves, maintenance and fencing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Literal
+
+from hacore.api import goals
+from hacore.api.arguments import check_arguments, get_managed, require_member
+from hacore.api.goals import Goal, Progress, command_progress
+from hacore.api.status_reader import find_quorum_warnings
+from hacore.api.store_access import StoreConnection, describe_service, read, update
+from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
+from hacore.documents.validation import leave_out_invalid
+from hacore.errors import OperationFailedError, RefusedError, WaitTimeoutError
+from hacore.explain.conditions import Condition, WarningCode
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.manager import commands
+from hacore.manager.dry_run import Plan, find_move_rejection, plan, with_documents
+from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.requests import Snapshot, Unavailable
+
+READ_INTERVAL_S = 3.0
+"""The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
+POLL_INTERVAL_S = 0.05
+
+
+@check_arguments
+@dataclass(frozen=True)
+class Operation:
+    """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
+
+    _cluster: StoreConnection = field(repr=False)
+    _goal: Goal = field(repr=False)
+    _timeout_advice: str = field(repr=False)
+    warnings: tuple[Condition, ...] = ()
+    command: Command | None = None
+    """The entry in the master's queue; None if the request has changed the configuration directly."""
+
+    def progress(self) -> Progress:
+        """Return the current progress, without waiting."""
+        return self._goal(read(self._cluster.store))
+
+    def wait(self, timeout_s: float) -> None:
+        """Return when the request has had its effect, even if the store has failed to answer meanwhile.
+
+        Raises OperationFailedError if the master has refused the request or a node has failed to carry it out, and
+        WaitTimeoutError after ``timeout_s``. A timeout cancels nothing, so the caller may wait again.
+        """
+        progress = follow(self._cluster, self._goal, timeout_s)
+        if progress.done is False:
+            raise OperationFailedError(f"not done: {progress.text}")
+        if not progress.done:
+            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {self._timeout_advice}")
+
+
+def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
+    """Queue the command that ``make_command`` builds from the documents."""
+
+    def change(snapshot: Snapshot) -> Commands:
+        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
+
+    queued = update(cluster.store, COMMANDS, change).queue[-1]
+    advice = "the command remains in effect; see `hacore status`"
+    return Operation(cluster, partial(command_progress, queued.id, goal), advice, command=queued)
+
+
+def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
+    """Report the progress until it can no longer change, for up to ``timeout_s``. Returns the last progress."""
+    deadline_s = now_s() + timeout_s
+    shown = ""
+    while True:
+        seen = cluster.store.read(("",))
+        if isinstance(seen, Unavailable):
+            progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
+        else:
+            progress, since = goal(leave_out_invalid(seen)), seen.revision
+        if progress.text not in {shown, ""}:
+            cluster.on_progress(progress.text)
+        shown = progress.text
+        if progress.done is not None or now_s() >= deadline_s:
+            return progress
+        until_s = min(deadline_s, now_s() + READ_INTERVAL_S)
+        while now_s() < until_s and not cluster.store.has_changed(since, ("",)):
+            time.sleep(POLL_INTERVAL_S)
+
+
+def plan_command(snapshot: Snapshot, text: str) -> Plan:
+    """Return the effects of a command in the master's queue, such as ``stop proc:web 10``."""
+
+    def append(settled: Snapshot) -> Snapshot:
+        return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), text))})
+
+    return plan(snapshot, append, describe=describe_service)
+
+
+# ----------------------------------------------------------------------------------------------------------- moves
+
+
+def migrate(cluster: StoreConnection, sid: str, node: str) -> Operation:
+    """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
+    return _move(cluster, "migrate", sid, node)
+
+
+def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
+    """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
+
+    Raises RefusedError if the service is ignored or already there, or if the node is forbidden or has no room.
+    """
+    return _move(cluster, "relocate", sid, node)
+
+
+def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
+    def make_command(snapshot: Snapshot) -> str:
+        resource = get_managed(snapshot, sid)
+        require_member(snapshot, node)
+        record = status_of(snapshot).services.get(sid)
+        if node == (record.node if record else resource.node):
+            raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
+        if rejection := find_move_rejection(snapshot, sid, node):
+            raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
+        return f"{verb} {sid} {node}"
+
+    seen = read(cluster.store)
+    expected = plan_command(seen, make_command(seen))
+    warnings = (*_warn_of_other_node(expected, sid, node), *_warn_of_doubtful_starts(expected))
+    return replace(queue_command(cluster, make_command, goals.move_progress(sid, node)), warnings=warnings)
+
+
+def _warn_of_doubtful_starts(expected: Plan) -> tuple[Condition, ...]:
+    """Return a warning for each service whose new node has reported to lack something, such as its image."""
+    return tuple(Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
+
+
+def _warn_of_other_node(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
+    """Yield a warning if the service would move to the node, but not stay there."""
+    events = [event for event in expected.events if event.fields.get("sid") == sid]
+    if expected.nodes.get(sid) == node or not any(event.fields.get("target") == node for event in events):
+        return
+    if any(event.kind == "service_recovered" for event in events):
+        text = f"the node of {sid} is not online, so {sid} is recovered on {expected.nodes[sid]} instead"
+        yield Condition(WarningCode.RECOVERED_INSTEAD, sid, text)
+    else:
+        text = (
+            f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}, which is preferred; to change "
+            f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`"
+        )
+        yield Condition(WarningCode.WILL_NOT_STAY, sid, text)
+
+
+# ----------------------------------------------------------------------------------------------------- maintenance
+
+
+def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
+    """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+    seen = read(cluster.store)
+    warnings = find_quorum_warnings(cluster.store, seen, node)
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        current = status_of(snapshot).disarm
+        if current is not None and not _is_queued(snapshot, "arm-ha"):
+            raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+        return f"enable-node-maintenance {node}"
+
+    operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    expected = plan_command(seen, f"enable-node-maintenance {node}")
+    for sid, reason in expected.stranded.items():
+        code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
+        warnings += (Condition(code, sid, f"{sid} {reason}"),)
+    return replace(operation, warnings=warnings + _warn_of_doubtful_starts(expected))
+
+
+def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
+    """Return a node to service; done when it is online. The services that were moved away then move back."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        return f"disable-node-maintenance {node}"
+
+    return queue_command(cluster, make_command, partial(goals.return_progress, node))
+
+
+def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+    """Release all watchdogs; done when work on the network can reset no node. Raises RefusedError if disarmed.
+
+    No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
+    """
+
+    def make_command(snapshot: Snapshot) -> str:
+        current = status_of(snapshot).disarm
+        if current is not None and not _is_queued(snapshot, "arm-ha"):
+            raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
+        return f"disarm-ha {mode}"
+
+    return queue_command(cluster, make_command, goals.disarm_progress)
+
+
+def arm(cluster: StoreConnection) -> Operation:
+    """Manage the services again after ``disarm``. Raises RefusedError if the cluster is not disarmed."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        if status_of(snapshot).disarm is None and not _is_queued(snapshot, "disarm-ha"):
+            raise RefusedError("the cluster is not disarmed")
+        return "arm-ha"
+
+    return queue_command(cluster, make_command, goals.arm_progress)
+
+
+def shutdown(cluster: StoreConnection) -> Operation:
+    """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
+
+    The services start again when hacore starts on any node, or after ``cancel_shutdown``.
+    """
+    return queue_command(cluster, lambda _: "shutdown-cluster", goals.shutdown_progress)
+
+
+def cancel_shutdown(cluster: StoreConnection) -> Operation:
+    """End a ``shutdown``, if there is one; done when the master has requested the starts."""
+    return queue_command(
+        cluster, lambda _: "resume-cluster", lambda _: goals.Progress("the services may start again", True)
+    )
+
+
+def _is_queued(snapshot: Snapshot, verb: str) -> bool:
+    return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)
+
+
+# --------------------------------------------------------------------------------------------------------- fencing
+
+
+def check_fencing(cluster: StoreConnection, node: str) -> list[str]:
+    """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
+    seen = read(cluster.store)
+    _require_fenceable(seen, node)
+    return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
+
+
+def fence(cluster: StoreConnection, node: str) -> Operation:
+    """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        _require_fenceable(snapshot, node)
+        return f"fence {node}"
+
+    return queue_command(cluster, make_command, partial(goals.fencing_progress, node))
+
+
+def confirm_off(cluster: StoreConnection, node: str) -> Operation:
+    """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
+
+    If the node is still running, its services will run twice and may corrupt data.
+    """
+
+    def make_command(snapshot: Snapshot) -> str:
+        _require_fenceable(snapshot, node)
+        return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
+
+    return queue_command(cluster, make_command, partial(goals.recovery_progress, node))
+
+
+def _require_fenceable(snapshot: Snapshot, node: str) -> None:
+    require_member(snapshot, node)
+    if disarm := status_of(snapshot).disarm:
+        raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore arm`")
