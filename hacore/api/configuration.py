@@ -12,14 +12,13 @@ The daemons do not depend on these checks: see :mod:`hacore.manager.admission`.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain, combinations
 from pathlib import Path
-from typing import IO, Literal, NamedTuple, Self, TypeAlias
+from typing import Literal, NamedTuple, Self, TypeAlias
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -40,7 +39,6 @@ from hacore.documents.rules import (
     drop_services,
     list_named_nodes,
     list_named_services,
-    parse_rules,
     rules_of,
 )
 from hacore.documents.schema import (
@@ -50,7 +48,6 @@ from hacore.documents.schema import (
     RULES,
     SETTINGS,
     STATUS,
-    DocumentError,
     FenceDevice,
     Resource,
     ServiceConfig,
@@ -150,18 +147,6 @@ def rules(cluster: StoreConnection) -> RuleReport:
     seen = read(cluster.store)
     current = rules_of(seen)
     return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
-
-
-def check_rules_file(source: IO[str]) -> RuleReport:
-    """Check ``{"nodes": [...], "rules": ...}`` in a JSON file, without a cluster. Raises DocumentError."""
-    try:
-        value = json.load(source)
-    except (ValueError, RecursionError) as problem:
-        raise DocumentError(f"{source.name}: this is not JSON: {problem}") from None
-    if not isinstance(value, dict) or not isinstance(value.get("nodes"), dict | list):
-        raise DocumentError(f'{source.name}: write {{"nodes": [...], "rules": [...]}}')
-    parsed = parse_rules(value.get("rules"), f"{source.name}: rules")
-    return RuleReport(parsed, compile_rules(parsed, [str(node) for node in value["nodes"]]).infeasible)
 
 
 class Export(NamedTuple):

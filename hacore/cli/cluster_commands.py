@@ -144,7 +144,8 @@ def settings(ctx: click.Context, as_json: bool) -> None:
 def set_settings(changes: tuple[str, ...], wait_s: float | None) -> None:
     wanted = dict(_parse_setting(text) for text in changes)
     operation = open_cluster().change_settings(wanted)
-    lines = (f"{name}: {'default' if value is None else format_value(value)}" for name, value in wanted.items())
+    shown = {name: "default" if value is None else format_value(value) for name, value in wanted.items()}
+    lines = (f"{name}: {value}" for name, value in shown.items())
     report(operation, wait_s, "\n".join(lines))
     if wait_s is None and not operation.progress().done:
         click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
@@ -332,7 +333,8 @@ def add(node: str, agent: str, level: int | None, plain: dict[str, str], secret:
 def remove(node: str, level: int | None) -> None:
     """Remove all fence devices of NODE, or those of one level."""
     open_cluster().remove_fence_devices(node, level=level)
-    click.echo(f"removed {'the devices' if level is None else f'level {level}'} of {node}")
+    removed = "the devices" if level is None else f"level {level}"
+    click.echo(f"removed {removed} of {node}")
 
 
 @fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")

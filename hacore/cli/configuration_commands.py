@@ -6,12 +6,11 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import click
 
 from hacore.api.cluster_file import make_schema
-from hacore.api.configuration import check_rules_file
 from hacore.api.edits import Applied
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.check_options import check_options
@@ -106,7 +105,8 @@ def _format_result(applied: Applied, dry_run: bool) -> Iterator[str]:
     if effects := format_columns([*restarts, *format_plan(without_resets)]):
         yield from ("", *effects, "")
     if count := len(applied.differences) or len(applied.restarts):
-        yield f"{count} change{'s' * (count > 1)}" + ("; nothing was written" if dry_run else " applied")
+        changes = "1 change" if count == 1 else f"{count} changes"
+        yield f"{changes}; nothing was written" if dry_run else f"{changes} applied"
     else:
         yield "no changes"
 
@@ -199,7 +199,6 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 @click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
 @click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
 @check_options("check", "check-", CheckOfNode)
-@click.option("--disable", is_flag=True, help="Add the rule without applying it.")
 @click.option("--dry-run", is_flag=True, help="Only show which services would be moved.")
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
 def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
@@ -207,7 +206,8 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
         raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
     rule = _make_rule(list(sids), **options)
     expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
-    click.echo(f"{'would add' if dry_run else 'added'} {id_}: {describe_rule(rule)}")
+    verb = "would add" if dry_run else "added"
+    click.echo(f"{verb} {id_}: {describe_rule(rule)}")
     for line in describe_moves(expected):
         click.echo(line)
     for line in _format_infeasible(expected.infeasible):
@@ -243,25 +243,15 @@ def remove(id_: str) -> None:
 
 
 @rules.command(short_help="Show contradictory or impossible rules.")
-@click.option(
-    "--file",
-    "source",
-    type=click.File(),
-    metavar="FILE",
-    help="Check rules and nodes in a JSON file instead of the cluster's.",
-)
 @json_option
 @click.pass_context
-def check(ctx: click.Context, source: IO[str] | None, as_json: bool) -> None:
+def check(ctx: click.Context, as_json: bool) -> None:
     """Show which rules cannot be followed, and why. The master ignores them and follows the others.
-
-    FILE (- for standard input) contains {"nodes": [...], "rules": ...}, with the rules by id, or as a list with ids.
-    Other keys are ignored, so a scenario file works, too.
 
     \b
     Exit codes: 0 all rules can be followed; 1 some cannot; 2 usage error.
     """
-    report = check_rules_file(source) if source else open_cluster().rules()
+    report = open_cluster().rules()
     lines = _format_infeasible(report.infeasible) or [f"all {len(report.rules)} rules can be followed"]
     print_answer({"rules": len(report.rules), "infeasible": report.infeasible}, lines, as_json)
     ctx.exit(1 if report.infeasible else 0)
@@ -355,7 +345,9 @@ def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
     from hacore.api import repairs
 
     repaired = repairs.repair_store(directory, off)
-    lines = [f"{it.path}: kept revision {it.revision}; the damaged files are in {it.copy}" for it in repaired]
+    lines = [
+        f"{repair.path}: kept revision {repair.revision}; the damaged files are in {repair.copy}" for repair in repaired
+    ]
     if as_json:
         print_json([asdict(repair) for repair in repaired])
     else:

@@ -270,9 +270,8 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     left = open_cluster().remove(
         sid, if_running="stop" if stop_first else "leave" if leave_running else "refuse", timeout_s=wait_s
     )
-    result = (
-        f"stopped on {left.node}" if stop_first else f"left unchanged on {left.node} ({left.state or 'not managed'})"
-    )
+    state = left.state or "not managed"
+    result = f"stopped on {left.node}" if stop_first else f"left unchanged on {left.node} ({state})"
     click.echo(f"{sid} is no longer managed; it was {result}")
     if left.state == "started":
         click.echo(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")

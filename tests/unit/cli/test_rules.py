@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from hacore.documents.schema import RESOURCES, RULES
-from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}
 HOME = {"type": "node-affinity", "resources": ["proc:db"], "nodes": {"node1": 2, "node2": 0}, "strict": True}
@@ -20,7 +20,7 @@ def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     output = cluster.run_ok("rules", "add", "pair", "proc:web", "proc:db", "--together", "--comment", "see ticket 17")
     assert output == "added pair: proc:web proc:db together\n"
     cluster.run_ok("rules", "add", "home", "proc:old", "--on", "node1=2", "--on", "node2", "--strict")
-    cluster.run_ok("rules", "add", "later", "proc:web", "proc:db", "--apart", "--disable")
+    cluster.put(RULES, {**cluster.value(RULES), "later": {**APART, "disable": True}})
     assert cluster.value(RULES) == {
         "pair": {**PAIR, "comment": "see ticket 17"},
         "home": {**HOME, "resources": ["proc:old"]},
@@ -136,36 +136,3 @@ def test_check_reports_infeasible_rules(cluster: FakeCluster) -> None:
     assert run_check(cluster) == (1, f"home  {reason}\npair  {reason}\n")
     code, output = run_check(cluster, "--json")
     assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"home": [reason], "pair": [reason]}})
-
-
-def write_rules(directory: Path, value: Any) -> str:
-    path = directory / "rules.json"
-    path.write_text(value if isinstance(value, str) else json.dumps(value))
-    return str(path)
-
-
-@pytest.mark.parametrize("nodes", [NODES, {"node1": {"power": "on"}, "node2": {}, "node3": {}}])
-@pytest.mark.parametrize("rules", [{"a": PAIR, "b": APART}, [{"id": "a", **PAIR}, {"id": "b", **APART}]])
-def test_check_reads_a_file_without_a_cluster(cluster: FakeCluster, nodes: Any, rules: Any) -> None:
-    file = write_rules(cluster.directory, {"nodes": nodes, "rules": rules, "services": {}})
-    result = cluster.run("-C", "/nowhere", "rules", "check", "--file", file, "--json")
-    assert result.exit_code == 1
-    assert sorted(json.loads(result.stdout)["infeasible"]) == ["a", "b"]
-    assert run_check(cluster, "--file", write_rules(cluster.directory, {"nodes": nodes}))[0] == 0
-
-
-@pytest.mark.parametrize(
-    ("value", "reason"),
-    [
-        ("{", "this is not JSON"),
-        ([], 'write {"nodes": [...], "rules": [...]}'),
-        ({"rules": []}, 'write {"nodes": [...], "rules": [...]}'),
-        ({"nodes": [], "rules": [PAIR]}, "each rule needs a unique id"),
-        ({"nodes": [], "rules": {"a": {**PAIR, "affinty": 1}}}, "unknown field `affinty`"),
-    ],
-)
-def test_check_refuses_an_invalid_file(cluster: FakeCluster, value: Any, reason: str) -> None:
-    file = write_rules(cluster.directory, value)
-    error = cluster.run_refused("rules", "check", "--file", file)
-    assert reason in error
-    assert "rules.json" in error
