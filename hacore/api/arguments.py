@@ -23,7 +23,8 @@ def require_member(snapshot: Snapshot, node: str) -> None:
     """Raise InvalidNameError or NotFoundError unless the node belongs to the cluster."""
     members = members_of(snapshot)
     if check_node(node) not in members:
-        raise NotFoundError(f"{node} is not a node of this cluster; its nodes: {', '.join(members) or 'none'}")
+        names = ", ".join(members) or "none"
+        raise NotFoundError(f"{node} is not a node of this cluster; its nodes: {names}")
 
 
 def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:

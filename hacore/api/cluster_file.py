@@ -184,7 +184,8 @@ def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
 def check_setting(name: str, value: JSON) -> None:
     """Raise InvalidInputError for an unknown setting, and for text in place of a number or a boolean."""
     if name in TIMING_NAMES:
-        raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={'' if value is None else value}")
+        text = "" if value is None else value
+        raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={text}")
     if name not in SETTING_TYPES:
         raise InvalidInputError(f"unknown setting '{name}'; known settings: {', '.join(SETTING_TYPES)}")
     if isinstance(value, str) and SETTING_TYPES[name] is not str:

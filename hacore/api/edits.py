@@ -139,6 +139,17 @@ class Removal(Applied):
     node: str
     state: str | None
 
+    @property
+    def removed_rules(self) -> list[str]:
+        """The ids of the rules that had no meaning without the service."""
+        return sorted(self._revision.old.rules.keys() - self._revision.new.rules.keys())
+
+    @property
+    def changed_rules(self) -> list[str]:
+        """The ids of the rules that remain for their other services."""
+        old, new = self._revision.old.rules, self._revision.new.rules
+        return sorted(id_ for id_, rule in new.items() if rule != old[id_])
+
 
 def _conclude(cluster: StoreConnection, revision: Revision, *, awaits_timing: bool = False) -> Applied:
     """Return the result of a change that is done at once, or when the nodes use the new timing."""
@@ -642,7 +653,8 @@ def remove_rule(cluster: StoreConnection, id_: str, *, dry_run: bool = False) ->
 
     def drop(_: Snapshot, old: Configuration) -> Configuration:
         if id_ not in old.rules:
-            raise NotFoundError(f"there is no rule {id_}; existing rules: {', '.join(sorted(old.rules)) or 'none'}")
+            existing = ", ".join(sorted(old.rules)) or "none"
+            raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
         return old._replace(rules={name: rule for name, rule in old.rules.items() if name != id_})
 
     return _conclude(cluster, write_configuration(cluster, drop, dry_run=dry_run))

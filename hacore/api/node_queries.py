@@ -128,9 +128,8 @@ def list_agents() -> dict[str, str]:
 
 def format_parameters(parameters: Mapping[str, Any]) -> str:
     """Format the parameters of a device, given as JSON, as NAME=VALUE and NAME=file:FILE."""
-    return " ".join(
-        f"{name}={value if isinstance(value, str) else 'file:' + value['file']}" for name, value in parameters.items()
-    )
+    texts = {name: value if isinstance(value, str) else f"file:{value['file']}" for name, value in parameters.items()}
+    return " ".join(f"{name}={text}" for name, text in texts.items())
 
 
 def get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:

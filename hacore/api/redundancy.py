@@ -55,6 +55,8 @@ class Redundancy:
     losses: tuple[Loss, ...]
     infeasible: Mapping[str, list[str]]
     """Rules that the master would not follow, by id, and the reasons."""
+    is_store_assumed: bool
+    """Whether ``store_members`` are the nodes only because the file does not set them."""
 
     @property
     def is_met(self) -> bool:
@@ -103,7 +105,8 @@ def check_redundancy(
             for reason, down in outcomes:
                 if lost := tuple(sid for sid in started if sid in down and sid not in known):
                     losses.append(Loss(failed, lost, reason))
-    return Redundancy(started, store_members, tuple(losses), compile_rules(file.rules, file.nodes).infeasible)
+    infeasible = compile_rules(file.rules, file.nodes).infeasible
+    return Redundancy(started, store_members, tuple(losses), infeasible, is_store_assumed=file.store_members is None)
 
 
 def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:

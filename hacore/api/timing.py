@@ -9,7 +9,8 @@ from typing import Any
 
 from hacore.api.store_access import has_cluster
 from hacore.config.directory import TIMING_NAMES, check_timing_names, read_members, read_settings
-from hacore.config.machine import load_config
+from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.store_backends import EtcdBackend
 from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 
 DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
@@ -57,10 +58,20 @@ class TimingReport:
 def preview_timing(directory: Path, changes: Mapping[str, Any]) -> TimingReport:
     """Report the timing of the cluster in ``directory`` as it would be with ``changes``.
 
-    Without a cluster, the defaults for the configured store are changed. Raises StoreError, and TimingError if a
-    setting is unknown or unsafe.
+    Without a cluster, the defaults for the configured store are changed; without a store, those for etcd, which
+    ``hacore create`` sets up. Raises StoreError, and TimingError if a setting is unknown or unsafe.
     """
-    is_created = has_cluster(directory) and read_members(directory)
-    configured = read_settings(directory).timing if is_created else load_config(directory).store.timing
+    configured: Mapping[str, float]
+    if not has_store(directory):
+        configured = EtcdBackend.timing
+    elif has_cluster(directory) and read_members(directory):
+        configured = read_settings(directory).timing
+    else:
+        configured = load_config(directory).store.timing
     check_timing_names(changes)
     return TimingReport.of({**configured, **changes})
+
+
+def has_store(directory: Path) -> bool:
+    """Whether the directory has a hacore.toml, or the store of a local cluster."""
+    return has_cluster(directory) or (directory / CONFIG_NAME).exists()

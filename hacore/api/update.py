@@ -54,8 +54,9 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Call
     """
     timing = timing_of(read_settings(directory))
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
-        for warning in find_quorum_warnings(store, _read(store), node) if command else ():  # it may restart etcd
-            report(f"warning: {warning.text}")
+        if command:  # it may restart etcd
+            for warning in find_quorum_warnings(store, _read(store), node):
+                report(f"warning: {warning.text}")
         try:
             _NodeUpdate(directory, node, store, timing, report).run(command)
         except UpdateIncompleteError as problem:

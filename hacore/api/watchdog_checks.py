@@ -150,7 +150,7 @@ def choose_timeouts_s(directory: Path, watchdog: WatchdogInfo) -> tuple[float, .
 def _describe_process(pid: int) -> str:
     """Return the pid and the name of a process."""
     name = (procfs.read_file(f"/proc/{pid}/comm") or b"?").decode(errors="replace").strip()
-    return f"{pid} ({'hacore' if is_daemon(pid, 'watchdog') else name})"
+    return f"{pid} (hacore)" if is_daemon(pid, "watchdog") else f"{pid} ({name})"
 
 
 def plan_test(directory: Path, device: Path | None, timeout_s: float | None) -> tuple[Path, float]:
@@ -200,7 +200,8 @@ def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], None]
             if log.waited_s >= next_message_s:
                 left_s = watchdog.timeout_s - next_message_s
                 ahead = f"resets this machine in {left_s} s, unless you press Ctrl-C"
-                report(f"{watchdog.description}: {ahead if left_s > 0 else 'is late'}")
+                outlook = ahead if left_s > 0 else "is late"
+                report(f"{watchdog.description}: {outlook}")
                 next_message_s += 1
             time.sleep(LOG_INTERVAL_S)
             log.write_waited()

@@ -16,8 +16,9 @@ from hacore.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_age
 from hacore.api.store_access import has_cluster
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.completion import node_argument
-from hacore.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import field_docs, format_columns, format_value, print_answer, print_json
+from hacore.cli.plan_commands import report_change
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.schema import CLUSTER_SETTINGS, Secret, dump
 from hacore.errors import OperationFailedError, WaitTimeoutError
@@ -141,13 +142,13 @@ def settings(ctx: click.Context, as_json: bool) -> None:
 @settings.command("set", help=SET_HELP, short_help="Change settings.")
 @click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @wait_option
-def set_settings(changes: tuple[str, ...], wait_s: float | None) -> None:
+@dry_run_option
+def set_settings(changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
     wanted = dict(_parse_setting(text) for text in changes)
-    operation = open_cluster().change_settings(wanted)
+    operation = open_cluster().change_settings(wanted, dry_run=dry_run)
     shown = {name: "default" if value is None else format_value(value) for name, value in wanted.items()}
-    lines = (f"{name}: {value}" for name, value in shown.items())
-    report(operation, wait_s, "\n".join(lines))
-    if wait_s is None and not operation.progress().done:
+    report_change(operation, "\n".join(f"{name}: {text}" for name, text in shown.items()), wait_s, dry_run=dry_run)
+    if wait_s is None and not dry_run and not operation.progress().done:
         click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
 
 
@@ -321,20 +322,24 @@ def agents(as_json: bool) -> None:
     help="A parameter that each node reads from FILE.",
 )
 @click.option("--level", type=click.IntRange(1), metavar="N", help="Add the device to an existing level.")
-def add(node: str, agent: str, level: int | None, plain: dict[str, str], secret: dict[str, str]) -> None:
+@dry_run_option
+def add(
+    node: str, agent: str, *, level: int | None, plain: dict[str, str], secret: dict[str, str], dry_run: bool
+) -> None:
     secrets = {name: Secret(file) for name, file in secret.items()}
-    open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level)
-    click.echo(f"added {agent} for {node}; test it with `hacore fencing test {node}`")
+    added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level, dry_run=dry_run)
+    report_change(added, f"added {agent} for {node}; test it with `hacore fencing test {node}`", dry_run=dry_run)
 
 
 @fencing.command(short_help="Remove devices.")
 @click.argument("node")
 @click.option("--level", type=click.IntRange(1), metavar="N", help="Remove only this level; later levels move up.")
-def remove(node: str, level: int | None) -> None:
+@dry_run_option
+def remove(node: str, level: int | None, dry_run: bool) -> None:
     """Remove all fence devices of NODE, or those of one level."""
-    open_cluster().remove_fence_devices(node, level=level)
-    removed = "the devices" if level is None else f"level {level}"
-    click.echo(f"removed {removed} of {node}")
+    removed = open_cluster().remove_fence_devices(node, level=level, dry_run=dry_run)
+    devices = "the devices" if level is None else f"level {level}"
+    report_change(removed, f"removed {devices} of {node}", dry_run=dry_run)
 
 
 @fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")
@@ -392,7 +397,7 @@ if TYPE_CHECKING:
 TIMING_HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
 Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
-those of a local cluster. --set previews other values without changing the cluster. Derived values are computed from
+those for etcd. --set previews other values without changing the cluster. Derived values are computed from
 the others; if you set one yourself, it can only become longer, because unsafe configurations are refused.
 
 Two settings state what the cluster must survive: outage_s, an outage of the network, and pause_s, a pause of a node.
@@ -428,7 +433,7 @@ Examples:
 @json_option
 @click.pass_obj
 def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None, as_json: bool) -> None:
-    from hacore.api.timing import preview_timing
+    from hacore.api.timing import has_store, preview_timing
 
     report, is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
     minimum = _synthesise(report.timing, timing) if synthesise else None
@@ -438,7 +443,8 @@ def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: f
         answer = _minimum_report(report.timing, minimum) if minimum else report.to_json() | power
         print_json({"source": "cluster" if is_of_cluster else "defaults", "overrides": timing, **answer})
         return
-    source = "the cluster in" if is_of_cluster else "the defaults: there is no cluster in"
+    store = "its store" if has_store(directory) else "etcd"
+    source = "the cluster in" if is_of_cluster else f"the defaults for {store}: there is no cluster in"
     changes = [f"{name}={value:g}" for name, value in timing.items()]
     changed = f", with {', '.join(changes)}" if changes else ""
     click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")

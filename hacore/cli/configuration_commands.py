@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping
-from dataclasses import asdict, replace
+from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 import click
 
 from hacore.api.cluster_file import make_schema
-from hacore.api.edits import Applied
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.options import cluster_file_argument, json_option, restart_option
+from hacore.cli.options import cluster_file_argument, dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, print_answer, print_json
-from hacore.cli.plan_commands import describe_moves, dump_plan, format_plan
+from hacore.cli.plan_commands import describe_moves, dump_plan, format_change, report_change
 from hacore.documents.redaction import MASK, is_secret, mask_document
 from hacore.documents.rules import (
     CheckOfNode,
@@ -77,7 +75,7 @@ def export(secrets: bool, schema: bool) -> None:
 
 @click.command(help=APPLY_HELP, short_help="Make the configuration agree with a file.")
 @cluster_file_argument
-@click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
+@dry_run_option
 @click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
 @restart_option
 @wait_option
@@ -89,26 +87,8 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
         **dump({"differences": applied.differences, "restarts": applied.restarts, "warnings": applied.warnings}),
         "plan": dump_plan(applied.plan),
     }
-    print_answer(answer, _format_result(applied, dry_run), as_json)
+    print_answer(answer, format_change(applied, dry_run=dry_run), as_json)
     report(applied, None if dry_run else wait_s)
-
-
-def _format_result(applied: Applied, dry_run: bool) -> Iterator[str]:
-    for difference in applied.differences:
-        yield f"{difference.action} {difference.section} {difference.name}"
-        for key, values in difference.values.items():
-            old, new = ("default" if value is None else json.dumps(value) for value in values)
-            text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
-            yield f"    {key}: {text}" if key else f"    {text}"
-    restarts = (("service", sid, "is restarted") for sid in applied.restarts)
-    without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
-    if effects := format_columns([*restarts, *format_plan(without_resets)]):
-        yield from ("", *effects, "")
-    if count := len(applied.differences) or len(applied.restarts):
-        changes = "1 change" if count == 1 else f"{count} changes"
-        yield f"{changes}; nothing was written" if dry_run else f"{changes} applied"
-    else:
-        yield "no changes"
 
 
 ADD_HELP = """Add the rule ID for one or more services.
@@ -125,8 +105,8 @@ ADD_HELP = """Add the rule ID for one or more services.
                        runs it, as root. If it fails everywhere, nothing is stopped
 
 Running services are moved at once if the rule requires it; the command lists them. With --dry-run it only shows what
-would happen. The services may be added later. Rules that contradict each other are ignored, with a message; see `hacore
-rules check`.
+would happen. The services may be added later. A rule is refused if it cannot be followed, or if it would switch off
+another rule.
 
 \b
 Examples:
@@ -199,7 +179,7 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 @click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
 @click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
 @check_options("check", "check-", CheckOfNode)
-@click.option("--dry-run", is_flag=True, help="Only show which services would be moved.")
+@dry_run_option
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
 def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     if ":" in id_ and id_ not in sids:
@@ -236,10 +216,10 @@ def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **opti
 
 @rules.command(short_help="Remove a rule.")
 @click.argument("id_", metavar="ID")
-def remove(id_: str) -> None:
+@dry_run_option
+def remove(id_: str, dry_run: bool) -> None:
     """Remove the rule ID."""
-    open_cluster().remove_rule(id_)
-    click.echo(f"removed {id_}")
+    report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
 
 
 @rules.command(short_help="Show contradictory or impossible rules.")

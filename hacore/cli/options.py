@@ -34,6 +34,7 @@ restart_option = click.option(
     show_default=True,
     help="When to restart a service, if a change needs that: now, or at its next start anyway.",
 )
+dry_run_option = click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
 yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 
 

@@ -1,9 +1,10 @@
-"""``hacore plan``: preview the effect of a change or failure on a copy of the documents."""
+"""``hacore plan`` and ``--dry-run``: preview the effect of a change or failure on a copy of the documents."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from typing import IO, Any
@@ -11,10 +12,11 @@ from typing import IO, Any
 import click
 
 from hacore.api.cluster import Planner
+from hacore.api.edits import Applied
 from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.service_config import RequestedState
 from hacore.api.store_access import read_unchecked
-from hacore.cli.api_calls import open_cluster
+from hacore.cli.api_calls import open_cluster, report
 from hacore.cli.completion import node_argument, service_argument
 from hacore.cli.options import cluster_file_argument, json_option
 from hacore.cli.output import format_columns, print_answer, print_json, progress_bar
@@ -31,6 +33,8 @@ services that would be moved, started, stopped or recovered, refused commands, s
 services that would not leave a node in maintenance or not be recovered.
 Only consequences of the change are listed. For a node that fails or gets a service, the plan also states whether the
 node is reset if it is isolated.
+
+Commands that change the configuration, such as `hacore set`, have --dry-run instead, which accepts all their options.
 
 \b
 Examples:
@@ -174,7 +178,7 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
     survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
     failed = f"any {count} nodes" if count > 1 else "any node"
     yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
-    if result.store_members:
+    if result.is_store_assumed:
         yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
 
 
@@ -197,6 +201,36 @@ def _load_planner(source: IO[str]) -> Planner:
     if not isinstance(values, dict):
         raise DocumentError(f"{source.name} is not an object of documents by key, as `hacore plan documents` prints it")
     return Planner.from_documents(values)
+
+
+def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:
+    """Report a change like any operation. After a dry run, print its differences and effects instead of the summary."""
+    if dry_run:
+        report(applied, summary="\n".join(format_change(applied, dry_run=True)))
+    else:
+        report(applied, wait_s, summary)
+
+
+def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
+    """Yield the lines that describe the differences of a change, and its effects."""
+    for difference in applied.differences:
+        yield f"{difference.action} {difference.section} {difference.name}"
+        for key, values in difference.values.items():
+            old, new = ("default" if value is None else json.dumps(value) for value in values)
+            text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
+            yield f"    {key}: {text}" if key else f"    {text}"
+    restarts = (("service", sid, "is restarted") for sid in applied.restarts)
+    without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
+    if effects := format_columns([*restarts, *format_plan(without_resets)]):
+        yield from ("", *effects, "")
+    count = len(applied.differences) or len(applied.restarts)
+    changes = "1 change" if count == 1 else f"{count} changes"
+    if not count:
+        yield "no changes"
+    elif dry_run:
+        yield f"{changes}; nothing was written"
+    else:
+        yield f"{changes} applied"
 
 
 def dump_plan(result: Plan) -> JSON:

@@ -17,8 +17,9 @@ from hacore.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
-from hacore.cli.options import json_option, restart_option
+from hacore.cli.options import dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
+from hacore.cli.plan_commands import report_change
 from hacore.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField
 
 
@@ -204,9 +205,10 @@ class TypeListingCommand(click.Command):
     metavar="SECONDS",
     help="How long to wait until all nodes have checked that the service does not run there already.",
 )
-def add(sid: str, node: str | None, wait_s: float, **options: Any) -> None:
-    added = open_cluster().add(sid, node, check_timeout_s=wait_s, **given(options))
-    report(added, summary=f"added {sid} on {added.node}, requested state {added.requested_state}")
+@dry_run_option
+def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any) -> None:
+    added = open_cluster().add(sid, node, check_timeout_s=wait_s, dry_run=dry_run, **given(options))
+    report_change(added, f"added {sid} on {added.node}, requested state {added.requested_state}", dry_run=dry_run)
     if added.isolation and sid not in added.isolation.vetoes:
         click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
 
@@ -216,14 +218,15 @@ def add(sid: str, node: str | None, wait_s: float, **options: Any) -> None:
 @service_options
 @restart_option
 @click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
-def change(sid: str, restart: str, no_check: bool, **options: Any) -> None:
+@dry_run_option
+def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any) -> None:
     if not (options := given(options)):
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
-    changed = open_cluster().change(sid, restart=restart == "now", check=not no_check, **options)
+    changed = open_cluster().change(sid, restart=restart == "now", check=not no_check, dry_run=dry_run, **options)
     effect = "" if options.keys() == {"state"} else f"; {_explain_effect(changed, sid, restart)}"
-    report(changed, summary=f"{sid}: requested state {changed.requested_state}{effect}")
+    report_change(changed, f"{sid}: requested state {changed.requested_state}{effect}", dry_run=dry_run)
 
 
 def _explain_effect(changed: Change, sid: str, restart: str) -> str:
@@ -248,8 +251,9 @@ def _explain_effect(changed: Change, sid: str, restart: str) -> str:
     metavar="SECONDS",
     help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
 )
-def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool) -> None:
-    """Take a service out of management.
+@dry_run_option
+def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
+    """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
 
     A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
     or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
@@ -267,14 +271,19 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
         raise click.UsageError("--stop and --leave-running exclude each other")
     if wait_s is not None and not stop_first:
         raise click.UsageError("--wait requires --stop")
-    left = open_cluster().remove(
-        sid, if_running="stop" if stop_first else "leave" if leave_running else "refuse", timeout_s=wait_s
-    )
-    state = left.state or "not managed"
-    result = f"stopped on {left.node}" if stop_first else f"left unchanged on {left.node} ({state})"
-    click.echo(f"{sid} is no longer managed; it was {result}")
+    if stop_first:
+        left = open_cluster().remove(sid, if_running="stop", timeout_s=wait_s, dry_run=dry_run)
+        result = f"stopped on {left.node}"
+    else:
+        left = open_cluster().remove(sid, if_running="leave" if leave_running else "refuse", dry_run=dry_run)
+        state = left.state or "not managed"
+        result = f"left unchanged on {left.node} ({state})"
+    lines = [f"{sid} is no longer managed; it was {result}"]
+    lines += (f"removed rule {id_}" for id_ in left.removed_rules)
+    lines += (f"removed {sid} from rule {id_}" for id_ in left.changed_rules)
     if left.state == "started":
-        click.echo(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
+        lines.append(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
+    report_change(left, "\n".join(lines), dry_run=dry_run)
 
 
 @click.command(short_help="Show the configuration of all services.")
@@ -336,20 +345,23 @@ def relocate(sid: str, node: str, wait_s: float | None) -> None:
 @click.command(short_help="Start a stopped service.")
 @service_argument
 @wait_option
-def start(sid: str, wait_s: float | None) -> None:
+@dry_run_option
+def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Start a service; its requested state becomes started. An ignored service is managed again.
 
     \b
     Example:
       hacore start proc:web --wait 30
     """
-    report(open_cluster().start(sid), wait_s, f"{sid}: requested state started")
+    started = open_cluster().start(sid, dry_run=dry_run)
+    report_change(started, f"{sid}: requested state started", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Restart a service on its node.")
 @service_argument
 @wait_option
-def restart(sid: str, wait_s: float | None) -> None:
+@dry_run_option
+def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
@@ -360,7 +372,7 @@ def restart(sid: str, wait_s: float | None) -> None:
     Example:
       hacore restart proc:web --wait 30
     """
-    report(open_cluster().restart(sid), wait_s, f"{sid}: restart requested")
+    report_change(open_cluster().restart(sid, dry_run=dry_run), f"{sid}: restart requested", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Stop a service within a given time.")
@@ -373,7 +385,8 @@ def restart(sid: str, wait_s: float | None) -> None:
     help="Time to stop before the service is killed; 0 kills it immediately. Default: its configured stop timeout.",
 )
 @wait_option
-def stop(sid: str, timeout_s: int | None, wait_s: float | None) -> None:
+@dry_run_option
+def stop(sid: str, timeout_s: int | None, wait_s: float | None, dry_run: bool) -> None:
     """Stop a service; its requested state becomes stopped.
 
     If its node fails, the service is assigned to another node, but not started. Start it again with
@@ -384,7 +397,7 @@ def stop(sid: str, timeout_s: int | None, wait_s: float | None) -> None:
       hacore stop proc:web
       hacore stop proc:web --timeout 120 --wait 130
     """
-    report(open_cluster().stop(sid, kill_after_s=timeout_s), wait_s)
+    report_change(open_cluster().stop(sid, kill_after_s=timeout_s, dry_run=dry_run), wait_s=wait_s, dry_run=dry_run)
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.

@@ -5,14 +5,14 @@
 1. Disabled rules are left out.
 2. Each check examines all remaining rules and reports those that cannot be followed together. All of these are dropped,
    because a service placed by fewer rules is better than a service that is not placed at all.
-3. Of the remaining rules, positive rules that share a service form one *group*. If one member of a group must be kept
-   apart from other services or belongs on certain nodes, the same holds for all members. Between two groups, the
-   members that a rule names are kept apart from all members of the other group; two members that are both not named
-   are not kept apart.
+3. Services that the remaining positive rules keep together, directly or not, are *companions*. The first by name is
+   their *leader*. If one of them must be kept apart from other services or belongs on certain nodes, the same holds for
+   all. Between two sets of companions, the services that a rule names are kept apart from all of the other set; two
+   services that are both not named are not kept apart.
 
-A service without positive rules is a group by itself, so that all lookups can be made by group.
+A service without positive rules is its own leader, so that all lookups can be made by leader.
 
-All members of a group need the node checks of each: see :mod:`hacore.manager.node_checks`.
+All companions need the node checks of each: see :mod:`hacore.manager.node_checks`.
 
 Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.manager.start_order`.
 """
@@ -198,13 +198,15 @@ def describe_rule(rule: Rule) -> str:
     if isinstance(rule, StartOrder):
         return f"{services} after {' '.join(rule.after)}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
     if isinstance(rule, NodeCheck):
-        return f"{services} where `{rule.check.command or rule.check.http or rule.check.tcp}` passes"
+        target = rule.check.command or rule.check.http or rule.check.tcp
+        return f"{services} where `{target}` passes"
     if isinstance(rule, ResourceAffinity):
-        return f"{services} {'together' if rule.affinity == 'positive' else 'apart'}"
+        return f"{services} together" if rule.affinity == "positive" else f"{services} apart"
     if isinstance(rule, NodeAvoidance):
-        return f"{services} {'never' if rule.strict else 'preferably not'} on {' '.join(rule.nodes)}"
+        adverb = "never" if rule.strict else "preferably not"
+        return f"{services} {adverb} on {' '.join(rule.nodes)}"
     nodes = " ".join(f"{node}={priority}" for node, priority in sorted(rule.nodes.items()))
-    return f"{services} on {nodes}{' only' if rule.strict else ''}"
+    return f"{services} on {nodes} only" if rule.strict else f"{services} on {nodes}"
 
 
 def _check_resources(sids: list[str]) -> None:
@@ -221,45 +223,45 @@ class CompiledRules:
     """The rules in force, as lookup tables for placement."""
 
     leader: dict[str, str] = field(default_factory=dict)
-    """By service: the first member of its group. A service not listed here is a group by itself: see :meth:`group`."""
-    members: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """By leader: all members of its group, if there is more than one."""
+    """By service: the first of its companions. A service not listed here is its own leader: see :meth:`leader_of`."""
+    companions_by_leader: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """By leader: itself and its companions, if it has any."""
     separate_services: dict[str, frozenset[str]] = field(default_factory=dict)
-    """By leader: the services that its group must be kept apart from."""
-    separate_groups: dict[str, frozenset[str]] = field(default_factory=dict)
-    """By service: the leaders of the groups that it must be kept apart from because a rule names it."""
+    """By leader: the services that its companions must be kept apart from."""
+    separate_leaders: dict[str, frozenset[str]] = field(default_factory=dict)
+    """By service: the leaders of the companions that it must be kept apart from because a rule names it."""
     node_rules: dict[str, NodeAffinity] = field(default_factory=dict)
-    """By leader: the one rule about the nodes of its group."""
+    """By leader: the one rule about the nodes of its companions."""
     needed_by: dict[str, set[str]] = field(default_factory=dict)
-    """By service: the members of its group that start after it."""
+    """By service: its companions that start after it."""
     affected_services: frozenset[str] = frozenset()
     """The services that are named in any of these rules."""
     infeasible: dict[str, list[str]] = field(default_factory=dict)
     """By id: the reasons why a rule was dropped."""
     unwanted_nodes: dict[str, dict[str, bool]] = field(default_factory=dict)
-    """By leader: the nodes that its group avoids, and whether strictly."""
+    """By leader: the nodes that its companions avoid, and whether strictly."""
     checks: dict[str, Check] = field(default_factory=dict)
     """The node checks, by name."""
     needed_checks: dict[str, list[str]] = field(default_factory=dict)
-    """By leader: the names of the node checks that its group needs."""
+    """By leader: the names of the node checks that its companions need."""
 
-    def group(self, sid: str) -> str:
-        """The leader of the service's group."""
+    def leader_of(self, sid: str) -> str:
+        """The first by name of the service and its companions."""
         return self.leader.get(sid, sid)
 
     def allows(self, sid: str, node: str) -> bool:
         """Whether no strict rule forbids the node."""
-        rule = self.node_rules.get(self.group(sid))
-        is_forbidden = self.unwanted_nodes.get(self.group(sid), {}).get(node)
+        rule = self.node_rules.get(self.leader_of(sid))
+        is_forbidden = self.unwanted_nodes.get(self.leader_of(sid), {}).get(node)
         return not is_forbidden and (rule is None or not rule.strict or node in rule.nodes)
 
     def checks_of(self, sid: str) -> Sequence[str]:
         """The names of the node checks that the service needs."""
-        return self.needed_checks.get(self.group(sid), ())
+        return self.needed_checks.get(self.leader_of(sid), ())
 
     def companions(self, sid: str) -> tuple[str, ...]:
-        """The members of the service's group, including itself, sorted by name."""
-        return self.members.get(self.group(sid), (sid,))
+        """The service and its companions, sorted by name."""
+        return self.companions_by_leader.get(self.leader_of(sid), (sid,))
 
 
 NO_RULES = CompiledRules()
@@ -276,9 +278,9 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
     kept = _EnabledRules({id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.nodes)
     return CompiledRules(
         leader=kept.leader,
-        members=kept.members,
+        companions_by_leader=kept.companions_by_leader,
         separate_services=_separate_services(kept),
-        separate_groups=_separate_groups(kept),
+        separate_leaders=_separate_leaders(kept),
         node_rules=_node_rules_by_leader(kept),
         needed_by=_needed_by(kept),
         affected_services=frozenset(
@@ -307,19 +309,19 @@ class _EnabledRules:
                 (self.positive if rule.affinity == "positive" else self.negative)[id_] = rule
         self.node_rules_by_service = _index_by_service(self.node_rules)
         """Ids of the node-affinity rules that name a service."""
-        self.leader, self.members = _merge_groups([rule.resources for rule in self.positive.values()])
+        self.leader, self.companions_by_leader = _merge_companions([rule.resources for rule in self.positive.values()])
         self.positive_by_leader: dict[str, list[str]] = defaultdict(list)
-        """Ids of the positive rules of a group, by leader."""
+        """Ids of the positive rules of companions, by leader."""
         for id_, positive in self.positive.items():
-            self.positive_by_leader[self.group(positive.resources[0])].append(id_)
+            self.positive_by_leader[self.leader_of(positive.resources[0])].append(id_)
         self.avoidances: dict[str, dict[str, NodeAvoidance]] = defaultdict(dict)
-        """The node-avoidance rules of a group, by leader and id."""
+        """The node-avoidance rules of companions, by leader and id."""
         for id_, rule in rules.items():
             if isinstance(rule, NodeAvoidance):
                 for sid in rule.resources:
-                    self.avoidances[self.group(sid)][id_] = rule
+                    self.avoidances[self.leader_of(sid)][id_] = rule
 
-    def group(self, sid: str) -> str:
+    def leader_of(self, sid: str) -> str:
         return self.leader.get(sid, sid)
 
 
@@ -331,8 +333,8 @@ def _index_by_service(rules: Rules) -> dict[str, list[str]]:
     return dict(named)
 
 
-def _merge_groups(sets: Iterable[Iterable[str]]) -> tuple[dict[str, str], dict[str, tuple[str, ...]]]:
-    """Merge sets that share a member. Returns the leader of each member, and the members of each leader."""
+def _merge_companions(sets: Iterable[Iterable[str]]) -> tuple[dict[str, str], dict[str, tuple[str, ...]]]:
+    """Merge sets that share a service. Returns the leader of each service, and the set of each leader."""
     parent: dict[str, str] = {}
 
     def root(sid: str) -> str:
@@ -345,11 +347,11 @@ def _merge_groups(sets: Iterable[Iterable[str]]) -> tuple[dict[str, str], dict[s
         parent.setdefault(first, first)
         for sid in others:
             parent[root(parent.setdefault(sid, sid))] = root(first)
-    groups: dict[str, list[str]] = defaultdict(list)
+    merged: dict[str, list[str]] = defaultdict(list)
     for sid in sorted(parent):
-        groups[root(sid)].append(sid)
-    members = {sids[0]: tuple(sids) for sids in groups.values()}
-    return {sid: leader for leader, sids in members.items() for sid in sids}, members
+        merged[root(sid)].append(sid)
+    companions = {sids[0]: tuple(sids) for sids in merged.values()}
+    return {sid: leader for leader, sids in companions.items() for sid in sids}, companions
 
 
 # --------------------------------------------------------------------------------------------------------- checks
@@ -398,8 +400,8 @@ def _find_several_priorities(rules: _EnabledRules) -> Iterator[RuleProblem]:
                     yield each, f"{located} has several priorities, and {id_} is about a resource of it"
 
 
-def _find_split_groups(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for leader, sids in rules.members.items():
+def _find_split_companions(rules: _EnabledRules) -> Iterator[RuleProblem]:
+    for leader, sids in rules.companions_by_leader.items():
         located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
         if len(located) > 1:
             together = rules.positive_by_leader[leader]
@@ -426,7 +428,7 @@ def _find_too_few_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
 def _find_all_nodes_avoided(rules: _EnabledRules) -> Iterator[RuleProblem]:
     for leader, avoidances in rules.avoidances.items():
         strict = {id_: rule for id_, rule in avoidances.items() if rule.strict}
-        sids = rules.members.get(leader, (leader,))
+        sids = rules.companions_by_leader.get(leader, (leader,))
         located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
         limiting = [id_ for id_ in located if rules.node_rules[id_].strict]
         allowed = rules.nodes.intersection(*(rules.node_rules[id_].nodes for id_ in limiting))
@@ -467,7 +469,7 @@ CHECKS: tuple[Callable[[_EnabledRules], Iterator[RuleProblem]], ...] = (
     _find_more_than_nodes,
     _find_contradictions,
     _find_several_priorities,
-    _find_split_groups,
+    _find_split_companions,
     _find_too_few_nodes,
     _find_all_nodes_avoided,
     _find_cyclic_orders,
@@ -481,24 +483,25 @@ def _separate_services(rules: _EnabledRules) -> dict[str, frozenset[str]]:
     apart: dict[str, set[str]] = defaultdict(set)
     for rule in rules.negative.values():
         for sid in rule.resources:
-            apart[rules.group(sid)] |= set(rule.resources) - {sid}
+            apart[rules.leader_of(sid)] |= set(rule.resources) - {sid}
     return {leader: frozenset(others) for leader, others in apart.items()}
 
 
-def _separate_groups(rules: _EnabledRules) -> dict[str, frozenset[str]]:
+def _separate_leaders(rules: _EnabledRules) -> dict[str, frozenset[str]]:
     apart: dict[str, set[str]] = defaultdict(set)
     for rule in rules.negative.values():
-        groups = {rules.leader[sid] for sid in rule.resources if sid in rules.leader}
+        leaders = {rules.leader[sid] for sid in rule.resources if sid in rules.leader}
         for sid in rule.resources:
-            apart[sid] |= groups - {rules.group(sid)}
-    return {sid: frozenset(groups) for sid, groups in apart.items() if groups}
+            apart[sid] |= leaders - {rules.leader_of(sid)}
+    return {sid: frozenset(leaders) for sid, leaders in apart.items() if leaders}
 
 
 def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:
     later: dict[str, set[str]] = defaultdict(set)
     for rule in rules.rules.values():
-        for earlier in rules.leader.keys() & rule.after if isinstance(rule, StartOrder) else ():
-            later[earlier] |= {sid for sid in rule.resources if rules.group(sid) == rules.group(earlier)}
+        if isinstance(rule, StartOrder):
+            for earlier in rules.leader.keys() & rule.after:
+                later[earlier] |= {sid for sid in rule.resources if rules.leader_of(sid) == rules.leader_of(earlier)}
     return dict(later)
 
 
@@ -512,10 +515,11 @@ def _unwanted_nodes(rules: _EnabledRules) -> dict[str, dict[str, bool]]:
 def _needed_checks(rules: _EnabledRules) -> dict[str, list[str]]:
     needed: dict[str, list[str]] = defaultdict(list)
     for id_, rule in rules.rules.items():
-        for leader in {*map(rules.group, rule.resources)} if isinstance(rule, NodeCheck) else ():
-            needed[leader].append(id_)
+        if isinstance(rule, NodeCheck):
+            for leader in {*map(rules.leader_of, rule.resources)}:
+                needed[leader].append(id_)
     return dict(needed)
 
 
 def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:
-    return {rules.group(sid): rule for rule in rules.node_rules.values() for sid in rule.resources}
+    return {rules.leader_of(sid): rule for rule in rules.node_rules.values() for sid in rule.resources}

@@ -426,7 +426,7 @@ def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None
         if twice := next((instance for instance in instances if instances.count(instance) > 1), ""):
             raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
         if sid in conflicts:
-            raise RefusedError(conflicts[sid])
+            raise RefusedError(f"{sid} is refused, because {conflicts[sid]}")
 
 
 def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
@@ -443,8 +443,8 @@ def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
 
     def explain(holder: str, use: int) -> str:
         if use in facts[holder].wanted_uses or holder in status.held_back:
-            advice = f"change that service with `hacore set {holder}`, or remove it first"
-            return f"{holder} manages {names[use]} already; {advice}"
+            advice = "if both need it, run it outside hacore on every node, with a node check"
+            return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
         return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
 
     return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}

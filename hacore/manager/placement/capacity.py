@@ -245,7 +245,7 @@ def make_budget(sizes: StaticStats, resources: Mapping[str, Resource], rules: Co
     """Return the budget in which services may have ``ratio`` times the memory of each node."""
     sized = {sid: size.maxmem for sid, size in sizes.services.items() if size.maxmem}
     memory, ranks = dict[str, int](), dict[str, Rank]()
-    for leader in {rules.group(sid) for sid, resource in resources.items() if resource.priority or sid in sized}:
+    for leader in {rules.leader_of(sid) for sid, resource in resources.items() if resource.priority or sid in sized}:
         companions = {sid: sized.get(sid, 0) for sid in rules.companions(leader) if sid in resources}
         rank = Rank(-max(resources[sid].priority for sid in companions), -sum(companions.values()), leader)
         ranks |= dict.fromkeys(companions, rank)

@@ -225,9 +225,11 @@ class Placement:
         self.online = frozenset(load.nodes)
         self.room = Room(budget, rules, self.online, self.available_nodes)
         self._occupied: dict[str, Occupancy] = {}
-        self._companion_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.members}
+        self._companion_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.companions_by_leader}
         """By leader: how many companions occupy each node, including those that are moving to or from it."""
-        self._companion_destinations: dict[str, Counter[str]] = {leader: Counter() for leader in rules.members}
+        self._companion_destinations: dict[str, Counter[str]] = {
+            leader: Counter() for leader in rules.companions_by_leader
+        }
         """By leader: how many companions are on each node, or are moving there, except those that are trying."""
         self.update(records)
 
@@ -289,8 +291,13 @@ class Placement:
 
     def related_version(self, sid: str) -> tuple[int, ...]:
         """A version that changes with the nodes of all services that must be together with, or apart from, this one."""
-        leader = self.rules.group(sid)
-        related = (sid, leader, *self.rules.separate_services.get(leader, ()), *self.rules.separate_groups.get(sid, ()))
+        leader = self.rules.leader_of(sid)
+        related = (
+            sid,
+            leader,
+            *self.rules.separate_services.get(leader, ()),
+            *self.rules.separate_leaders.get(sid, ()),
+        )
         return self._first_version, sum(self._change_counts[name] for name in related)
 
     def nodes_of(self, sid: str) -> tuple[str, ...]:
@@ -344,8 +351,8 @@ class Placement:
 
     def keep_preferred(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Keep those of the nodes that have the highest priority. Nodes that a rule does not name have the lowest."""
-        nodes = nodes.difference(self.rules.unwanted_nodes.get(self.rules.group(sid), ())) or nodes
-        rule = self.rules.node_rules.get(self.rules.group(sid))
+        nodes = nodes.difference(self.rules.unwanted_nodes.get(self.rules.leader_of(sid), ())) or nodes
+        rule = self.rules.node_rules.get(self.rules.leader_of(sid))
         if rule is None:
             return nodes
         highest = max((rule.nodes.get(node, -1) for node in nodes), default=-1)
@@ -360,15 +367,15 @@ class Placement:
 
     def excluded_nodes(self, sid: str) -> set[str]:
         """The nodes occupied by services that this one must be kept apart from."""
-        services = self.rules.separate_services.get(self.rules.group(sid), ())
-        leaders = self.rules.separate_groups.get(sid, ())
+        services = self.rules.separate_services.get(self.rules.leader_of(sid), ())
+        leaders = self.rules.separate_leaders.get(sid, ())
         nodes = {node for other in services for node in self.nodes_of(other)}
         return nodes.union(node for leader in leaders for node, used in self._companion_nodes[leader].items() if used)
 
     def blockers(self, sid: str, node: str) -> list[str]:
         """The services on this node that this one must be kept apart from, and which therefore block a move there."""
-        others = set(self.rules.separate_services.get(self.rules.group(sid), ()))
-        others.update(*(self.rules.members[leader] for leader in self.rules.separate_groups.get(sid, ())))
+        others = set(self.rules.separate_services.get(self.rules.leader_of(sid), ()))
+        others.update(*(self.rules.companions_by_leader[leader] for leader in self.rules.separate_leaders.get(sid, ())))
         return sorted(other for other in others if node in self.nodes_of(other))
 
     def can_stay(self, sid: str, node: str) -> bool:

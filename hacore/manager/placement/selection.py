@@ -195,7 +195,9 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
 
 
 def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned: Container[str]) -> Bundles:
-    for leader in sorted({placement.rules.group(sid) for sid, record in records.items() if record.state == "started"}):
+    for leader in sorted(
+        {placement.rules.leader_of(sid) for sid, record in records.items() if record.state == "started"}
+    ):
         bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
         source = records[bundle[0]].node
         places = {(records[sid].state, records[sid].node) for sid in bundle}

@@ -9,6 +9,7 @@ from hacore import Cluster
 from hacore.api.members import create_cluster
 from hacore.api.node_queries import DeviceStatus
 from hacore.api.timing import preview_timing
+from hacore.config.store_backends import EtcdBackend
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
 from hacore.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
 from hacore.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
@@ -89,7 +90,7 @@ def test_members_are_added_and_removed(api: Cluster) -> None:
 
 
 def test_cluster_is_created_once(tmp_path: Path) -> None:
-    assert preview_timing(tmp_path / "c", {}).timing == Timing()
+    assert preview_timing(tmp_path / "c", {}).timing == Timing.from_settings(EtcdBackend.timing)
     assert create_cluster(tmp_path / "c", ["alpha"], {"round_s": 2.0}) == (["alpha"], [])
     with pytest.raises(RefusedError, match="already has a cluster"):
         create_cluster(tmp_path / "c", ["beta"], {})

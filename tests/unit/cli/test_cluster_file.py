@@ -155,7 +155,7 @@ def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, w
 def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster, write: Write) -> None:
     cluster.run_ok("apply", write(WEB + DB + ORDER))
     assert cluster.run_refused("apply", write(WEB + ORDER), "--prune") == "rules.order: there is no service proc:db"
-    cluster.run_ok("remove", "proc:db")
+    cluster.put(RESOURCES, {"proc:web": cluster.value(RESOURCES)["proc:web"]})
     assert "rule order names proc:db, which does not exist" in cluster.run("export").stderr
 
 
@@ -334,6 +334,19 @@ def test_answer_names_nodes_and_services(cluster: FakeCluster, write: Write) -> 
         "without node2, no remaining node is allowed: proc:db cannot run\n"
         "1 of 2 started services survive the failure of any node\n"
     )
+
+
+def test_store_is_assumed_only_if_the_file_does_not_name_it(cluster: FakeCluster, write: Write) -> None:
+    assert "assumed: the store runs on node1" in cluster.run_ok("plan", "failures", write(NODES + WEB))
+    text = NODES + 'store_members = ["node1", "node2", "node3"]\n' + WEB
+    assert "assumed" not in cluster.run_ok("plan", "failures", write(text))
+
+
+def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
+    groups = "".join(f'[services."group:{name}"]\nconfig.members = ["unit:nfs-server"]\n' for name in "ab")
+    refusal = cluster.run_refused("apply", write(groups))
+    assert all(words in refusal for words in ("group:a", "group:b", "nfs-server", "outside hacore", "node check"))
+    assert "hacore set" not in refusal
 
 
 def test_check_fails_for_rules_that_would_not_be_followed(cluster: FakeCluster, write: Write) -> None:

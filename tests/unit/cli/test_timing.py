@@ -27,8 +27,16 @@ def test_reports_the_timing_of_the_cluster(cluster: FakeCluster) -> None:
 
 def test_uses_the_defaults_without_a_cluster(cluster: FakeCluster) -> None:
     (cluster.directory / "store.db").unlink()
-    assert cluster.run("timing").stdout.startswith("Settings of the defaults: there is no cluster in ")
+    assert cluster.run("timing").stdout.startswith("Settings of the defaults for etcd: there is no cluster in ")
     assert '"source": "defaults"' in cluster.run("timing", "--json").stdout
+
+
+def test_preset_without_a_cluster_has_the_times_of_the_documentation(cluster: FakeCluster) -> None:
+    (cluster.directory / "store.db").unlink()
+    assert cluster.run_json("timing", "--preset", "fast")["failover_s"] == pytest.approx(9.94, abs=0.01)
+    (cluster.directory / "hacore.toml").write_text('[store]\nengine = "sqlite"\n')
+    assert cluster.run_json("timing")["failover_s"] == Timing().failover_s
+    assert cluster.run_ok("timing").startswith("Settings of the defaults for its store")
 
 
 def test_set_previews_without_changing_the_cluster(cluster: FakeCluster) -> None:

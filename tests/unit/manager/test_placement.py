@@ -385,7 +385,7 @@ def test_a_node_is_found_whenever_one_can_take_the_service(
     }
     node = choose_node(strategy, VM, service, places)
     assert node in possible if possible else node == ""
-    rule = places.rules.node_rules.get(places.rules.group(VM))
+    rule = places.rules.node_rules.get(places.rules.leader_of(VM))
     if node and rule:
         assert rule.nodes.get(node, -1) == max(rule.nodes.get(each, -1) for each in possible)
 

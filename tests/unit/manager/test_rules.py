@@ -51,7 +51,7 @@ def compile_named(**rules: Rule) -> CompiledRules:
 
 def test_without_rules_a_service_is_a_group_by_itself() -> None:
     assert compile_rules({}, NODES) == NO_RULES
-    assert (NO_RULES.group("vm:1"), NO_RULES.companions("vm:1")) == ("vm:1", ("vm:1",))
+    assert (NO_RULES.leader_of("vm:1"), NO_RULES.companions("vm:1")) == ("vm:1", ("vm:1",))
 
 
 # --------------------------------------------------------------------------------------------------------- checks
@@ -134,7 +134,7 @@ def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> No
         "_find_more_than_nodes": {"a": keep_apart("wxyz")},
         "_find_contradictions": {"a": keep_together("xy"), "b": keep_apart("xy")},
         "_find_several_priorities": {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy")},
-        "_find_split_groups": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
+        "_find_split_companions": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
         "_find_too_few_nodes": {"a": keep_on("xy", "n1"), "b": keep_apart("xy")},
         "_find_all_nodes_avoided": {"a": keep_on("x", "n1", strict=True), "b": NodeAvoidance(["vm:x"], ["n1"], True)},
         "_find_cyclic_orders": {"a": StartOrder(["vm:x"], ["vm:y"]), "b": StartOrder(["vm:y"], ["vm:x"])},
@@ -152,17 +152,19 @@ def test_connected_positive_rules_are_one_group() -> None:
     rules = compile_named(a=keep_together("xy"), b=keep_together("vw"), c=keep_together("yz"))
     assert rules.companions("vm:z") == ("vm:x", "vm:y", "vm:z")
     assert rules.companions("vm:v") == ("vm:v", "vm:w")
-    assert {rules.group(sid) for sid in sids_of("xyz")} == {"vm:x"}
+    assert {rules.leader_of(sid) for sid in sids_of("xyz")} == {"vm:x"}
 
 
 def test_node_affinity_of_one_member_holds_for_all() -> None:
     rules = compile_named(a=keep_on("y", "n2", strict=True), b=keep_together("xyz"))
-    assert {rules.node_rules[rules.group(sid)].nodes["n2"] for sid in sids_of("xyz")} == {0}
+    assert {rules.node_rules[rules.leader_of(sid)].nodes["n2"] for sid in sids_of("xyz")} == {0}
 
 
 def sids_kept_apart(rules: CompiledRules, sid: str) -> set[str]:
-    groups = rules.separate_groups.get(sid, ())
-    return set(rules.separate_services.get(rules.group(sid), ())).union(*(rules.members[group] for group in groups))
+    groups = rules.separate_leaders.get(sid, ())
+    return set(rules.separate_services.get(rules.leader_of(sid), ())).union(
+        *(rules.companions_by_leader[group] for group in groups)
+    )
 
 
 @pytest.mark.parametrize(
@@ -178,7 +180,12 @@ def test_negative_rule_about_one_member_holds_for_all_but_not_between_two_that_i
 
 def test_dropped_rule_has_no_effect() -> None:
     rules = compile_named(a=keep_together("xy"), b=keep_together("yz"), c=keep_apart("xz"), d=keep_on("x", "n1"))
-    assert (rules.leader, rules.members, rules.separate_services, rules.separate_groups) == ({}, {}, {}, {})
+    assert (rules.leader, rules.companions_by_leader, rules.separate_services, rules.separate_leaders) == (
+        {},
+        {},
+        {},
+        {},
+    )
     assert rules.node_rules == {"vm:x": keep_on("x", "n1")}
 
 
@@ -202,7 +209,7 @@ def test_kept_rules_are_followed_and_feasible_together(rules: dict[str, Rule]) -
         assert isinstance(rule, NodeAffinity | ResourceAffinity)
         for sid in rule.resources:
             if isinstance(rule, NodeAffinity):
-                assert compiled.node_rules[compiled.group(sid)] is rule
+                assert compiled.node_rules[compiled.leader_of(sid)] is rule
             elif rule.affinity == "positive":
                 assert set(rule.resources) <= set(compiled.companions(sid))
             else:
