@@ -29,16 +29,16 @@ def find_log_commands(
     if own_node and resource and resource.node != own_node:
         there = f"ssh {resource.node} hacore -C {directory} logs {sid}"
         warn(f"{sid} is on {resource.node}; for its current output, run `{there}`")
-    homes = [state_path(directory, own_node)] if own_node else sorted(directory.glob("nodes/*"))
-    journal = ["journalctl", "--no-pager", f"--lines={lines}", *["--follow"] * follow]
+    homes = [state_path(directory, own_node)] if own_node else sorted(directory.glob("nodes/*")) or [directory]
+    journal, tail = ["journalctl", "--no-pager", f"--lines={lines}"], ["tail", "-v", "-n", str(lines)]
+    if follow:
+        journal.append("--follow")
+        tail.append("-F")
     configs = dict(list_parts(sid, resource.config)) if resource else {check_sid(sid): {}}
-    outputs = {
-        member: [_find_output(member, config, home, own_node) for home in homes or [directory]]
-        for member, config in configs.items()
-    }
+    outputs = {part: [_find_output(part, config, home, own_node) for home in homes] for part, config in configs.items()}
     matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
     commands = []
-    if others := "|".join(re.escape(member) for member in outputs if not any(outputs[member])):
+    if others := "|".join(re.escape(part) for part in outputs if not any(outputs[part])):
         advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
         if own_node:
             commands.append([*journal, "--unit=hacore", rf"--grep=\b({others})\b"])
@@ -46,10 +46,11 @@ def find_log_commands(
             warn(advice)
         else:
             raise HacoreError(advice)
-    units, fields = [f"--unit={it}" for it in matches if "=" not in it], [it for it in matches if "=" in it]
+    units = [f"--unit={match}" for match in matches if "=" not in match]
+    fields = [match for match in matches if "=" in match]
     commands += [[*journal, *filters] for filters in (units, fields) if filters]  # together, both would have to match
     if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
-        commands.append(["tail", "-v", "-n", str(lines), *["-F"] * follow, "--", *files])
+        commands.append([*tail, "--", *files])
     if not commands:
         raise HacoreError(
             f"{sid} has not been started on this machine, so it has no output; `hacore why waiting {sid}` shows why"

@@ -114,7 +114,7 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
 
 def _describe_services(base: Entry, changes: Iterable[SubjectChange], snapshot: Snapshot) -> Iterator[Entry]:
     """Yield one entry for all services with the same change and the same reasons."""
-    groups: dict[bytes, tuple[Entry, list[str]]] = {}
+    alike: dict[bytes, tuple[Entry, list[str]]] = {}
     for change in changes:
         node, about = _get_source(change), _describe_states(change)
         if change.after["node"] != node:
@@ -122,8 +122,8 @@ def _describe_services(base: Entry, changes: Iterable[SubjectChange], snapshot: 
         if cause := _explain_move(change, snapshot):
             about["cause"] = shorten(cause)
         entry = replace(base, event="service_state", node=node, about=about, rows=_dump_rows(change))
-        groups.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
-    for entry, sids in groups.values():
+        alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
+    for entry, sids in alike.values():
         yield from (replace(entry, services=sids[at : at + MAX_SERVICES]) for at in range(0, len(sids), MAX_SERVICES))
 
 

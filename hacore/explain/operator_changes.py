@@ -138,7 +138,9 @@ def _add_defaults(kind: type[Resource] | type[Settings], old: JSON, new: JSON) -
 
 
 def _choose_event(old: JSON, new: JSON) -> str:
-    return "added" if old is None else "removed" if new is None else "changed"
+    if old is None:
+        return "added"
+    return "removed" if new is None else "changed"
 
 
 def _without_bookkeeping(part: JSON) -> JSON:
@@ -152,8 +154,9 @@ def _get_field(value: JSON, name: str) -> JSON:
 def _list_differences(old: JSON, new: JSON, hidden_old: JSON, hidden_new: JSON) -> dict[str, str]:
     """Return the values that differ, by dotted path; only one side if the whole was added or removed."""
     found = _find_differences(((old, hidden_old), (new, hidden_new)), ())
+    text = {"added": "{after}", "removed": "{before}", "changed": "{before} -> {after}"}[_choose_event(old, new)]
     differences = {
-        shorten(path or "value"): shorten(after if old is None else before if new is None else f"{before} -> {after}")
+        shorten(path or "value"): shorten(text.format(before=before, after=after))
         for path, before, after in islice(found, MAX_DIFFERENCES)
     }
     return differences | ({"...": f"and {more} more"} if (more := sum(1 for _ in found)) else {})

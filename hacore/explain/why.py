@@ -468,8 +468,10 @@ def _describe_missing_trace(incident: Incident, timeline: Timeline | None) -> st
         return f"the trace of {node}, which shows what failed there; run this command on {node}, or add it with --trace"
     if mark and mark.since_s:
         is_complete = timeline.has_heartbeat(node, mark.since_s)
-    else:
+    elif incident.question is Question.OUTAGE:
         is_complete = timeline.find_entry(incident.entry) is not None
+    else:  # without a mark, the time of the failure is not known
+        is_complete = True
     return "" if is_complete else f"the lines of that time in the trace of {node}, which were lost or rotated"
 
 

@@ -24,7 +24,7 @@ DAYS_KEPT = 10
 
 
 def _name_copy(at_s: float) -> str:
-    """Copies of the same minute replace each other."""
+    """Return the name of the copy at a time of day. Copies of the same minute replace each other."""
     return f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H%MZ}"
 
 

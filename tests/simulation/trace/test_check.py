@@ -114,7 +114,7 @@ def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: lis
             ended.add(line.boot)
         elif line.daemon == "lrm":
             assert line.boot not in ended
-            assert {f"{line.node}/{boot}" for boot in range(1, int(line.boot.partition("/")[2]))} <= ended
+            assert {f"{line.node}.{boot}" for boot in range(1, int(line.boot.partition(".")[2]))} <= ended
             assert moment.at > now[line.node] - 0.01
             now[line.node] = moment.at
     assert len(ended) > 3

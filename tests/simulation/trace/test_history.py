@@ -178,7 +178,7 @@ def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str])
     assert (after.short.partition(".")[0], after.date) == (before.short.partition(".")[0], before.date)
 
 
-def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
+def test_lost_decisions_are_named(power_cut: tuple[Path, str, str], copied: tuple[Path, str]) -> None:
     directory, old = copied
     with connect_store(directory) as store:
         kept = [e for e in read_history(store).entries if e.document == FAILOVERS and e.states[-1] != "fence"]
@@ -187,6 +187,11 @@ def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
     answer = Explainer(directory).fenced(old)
     assert answer.short == f"{old} was fenced."
     assert answer.missing[0].startswith(f"the decision that marked {old}")
+    with_own_trace = Explainer(directory, [power_cut[0] / "nodes" / old]).fenced(old)
+    assert with_own_trace.missing == answer.missing[:1], "the trace is complete"
+    with_all_traces = Explainer(directory, [power_cut[0]]).fenced(old)
+    assert with_all_traces.first
+    assert with_all_traces.first.kind == "power"
 
 
 def test_kept_traces_are_used_after_rotation(power_cut: tuple[Path, str, str], copied: tuple[Path, str]) -> None:
