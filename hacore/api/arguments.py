@@ -30,7 +30,7 @@ def require_member(snapshot: Snapshot, node: str) -> None:
 def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
     """Raise NotFoundError if ``sid`` is no service, but the member of a group."""
     for group, resource in configured.items():
-        if sid not in configured and sid in resource.member_ids():
+        if sid not in configured and sid in resource.part_ids():
             raise NotFoundError(
                 f"{sid} is a member of {group}; name the group instead, or change the member with "
                 f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"

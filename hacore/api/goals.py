@@ -108,7 +108,7 @@ def examination_progress(sid: str, snapshot: Snapshot) -> Progress:
     record, lrm = status_of(snapshot).services.get(sid), lrm_of(snapshot, resource.node)
     if record is None or sid in lrm.problems:
         return Progress("", done=False)
-    has_unit = any(name.startswith("unit:") for name in (sid, *resource.member_ids()))
+    has_unit = any(name.startswith("unit:") for name in (sid, *resource.part_ids()))
     if has_unit and record.request_id not in lrm.results:  # only its start shows whether a unit has a process
         return Progress("", done=None)
     return Progress("", done=sid not in forecast_reset(snapshot, resource.node).unchecked or None)

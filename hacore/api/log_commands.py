@@ -69,7 +69,7 @@ def _read_resource(directory: Path, sid: str, warn: Callable[[str], None]) -> Re
         warn(f"the node of {sid} is unknown: {problem}")
         return None
     for group in configured.values():
-        if sid in group.member_ids():
+        if sid in group.part_ids():
             return Resource(group.node, config=group.config.get(sid.partition(":")[2], {}))
     return configured.get(sid) if ":" in sid else get_configured(configured, sid)  # which suggests the type
 

@@ -78,7 +78,7 @@ def validate_checks(sid: str, resource: Resource) -> None:
     """Raise InvalidInputError if a health check of the service is invalid, or belongs to no member."""
     if resource.health:
         parse_check(resource.health, f"the health check of {sid}")
-    names = [member.partition(":")[2] for member in resource.member_ids()]
+    names = [member.partition(":")[2] for member in resource.part_ids()]
     for name, settings in resource.member_health.items():
         if name not in names:
             known = ", ".join(names) or "none"

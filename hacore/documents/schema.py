@@ -227,7 +227,7 @@ class Resource(ServiceConfig, omit_defaults=True):
         policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
         return policy == "kill"
 
-    def member_ids(self) -> list[str]:
+    def part_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
         members = self.config.get("members")
         return [str(member) for member in members] if isinstance(members, list) else []

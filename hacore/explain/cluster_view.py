@@ -406,7 +406,7 @@ class ClusterView:
         for sid in sorted({*self.resources, *manager.services}):
             resource = self.resources.get(sid)
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
-            part_ids = resource.member_ids() if resource else ()
+            part_ids = resource.part_ids() if resource else ()
             lrm = self._lrms[record.node]
             outcome, parts = lrm.results.get(record.request_id), lrm.health.get(record.request_id, {})
             health = summarize_health(parts) if record.state == "started" else None

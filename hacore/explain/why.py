@@ -204,7 +204,7 @@ def require_service(documents: Snapshot, sid: str) -> None:
     """Raise NotFoundError unless the service is configured, or the master still has its record."""
     resources = resources_of(documents)
     if sid not in {*resources, *status_of(documents).services}:
-        for group in (name for name, resource in resources.items() if sid in resource.member_ids()):
+        for group in (name for name, resource in resources.items() if sid in resource.part_ids()):
             raise NotFoundError(f"{sid} is a member of {group}; name the group instead")
         raise NotFoundError(f"the cluster has no service {sid}; `hacore status` lists the services")
 

@@ -1,7 +1,9 @@
 """Rules for the source that neither ruff nor import-linter checks."""
 
 import ast
-from collections.abc import Iterator
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import cast
@@ -26,6 +28,7 @@ WALL_CLOCK_ALLOWED = {
 
 ROOT = Path(__file__).parents[2]
 MODULES = sorted(path for top in ("hacore", "model_check") for path in (ROOT / top).rglob("*.py"))
+PRODUCT = [path for path in MODULES if path.is_relative_to(ROOT / "hacore")]
 
 
 @cache
@@ -107,3 +110,117 @@ def test_nothing_reads_the_wall_clock() -> None:
 )
 def test_wall_clock_is_found(source: str, mentions: list[str]) -> None:
     assert list(find_wall_clock_uses(source)) == mentions
+
+
+# ------------------------------------------------------------------------------------------------------- packed lines
+
+PREDICATE = re.compile(r"_*((is|has|can|was|are|must|may)_\w+|bool|any|all|isinstance|startswith|endswith)")
+"""The names of values and functions that are known to be boolean."""
+
+
+def is_boolean(node: ast.AST) -> bool:
+    """Whether the syntax shows that the expression is a condition. ``a or b`` is often a default instead."""
+    match node:
+        case ast.Compare() | ast.UnaryOp(op=ast.Not()) | ast.BoolOp(op=ast.And()):
+            return True
+        case ast.BoolOp(values=values):
+            return all(map(is_boolean, values))
+        case ast.Call(func=function):
+            return is_boolean(function)
+        case ast.Name(id=name) | ast.Attribute(attr=name):
+            return PREDICATE.fullmatch(name) is not None
+    return False
+
+
+def is_choice(node: ast.AST) -> bool:
+    """Whether the expression chooses between values, or repeats a string."""
+    match node:
+        case ast.BinOp(op=ast.Mult(), left=left, right=right):
+            return any(isinstance(side, ast.Constant) and isinstance(side.value, str) for side in (left, right))
+    return isinstance(node, ast.IfExp | ast.BoolOp)
+
+
+def name_packing(node: ast.AST) -> str:
+    """Return how the node packs a condition into something else; "" if it does not."""
+    match node:
+        case ast.FormattedValue(value=field) if any(map(is_choice, ast.walk(field))):
+            return "a condition in an f-string"
+        case ast.For(iter=header) | ast.comprehension(iter=header) | ast.While(test=header):
+            if any(isinstance(part, ast.IfExp) for part in ast.walk(header)):
+                return "a condition in a loop header"
+        case ast.BinOp(op=ast.Add() | ast.Sub() | ast.Mult(), left=left, right=right):
+            if is_boolean(left) or is_boolean(right):
+                return "arithmetic on a boolean"
+        case ast.AugAssign(op=ast.Add() | ast.Sub() | ast.Mult(), value=value) if is_boolean(value):
+            return "arithmetic on a boolean"
+    return ""
+
+
+def find_packed_lines(source: str) -> Iterator[str]:
+    """Every place of a module at which one statement also makes a choice that deserves its own."""
+    for node in list_nodes(source):
+        if packing := name_packing(node):
+            place = node.iter if isinstance(node, ast.comprehension) else node
+            yield f"{getattr(place, 'lineno', 0)}: {packing}"
+
+
+def test_no_line_is_packed() -> None:
+    found = [f"{path.relative_to(ROOT)}:{line}" for path in PRODUCT for line in find_packed_lines(path.read_text())]
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("source", "packing"),
+    [
+        ('''f"{'a' if x else 'b'}"''', "a condition in an f-string"),
+        ('''f"{', '.join(names) or 'none'}"''', "a condition in an f-string"),
+        ('''f"{'the change of ' * count}{sid}"''', "a condition in an f-string"),
+        ("for name in a & b if x else (): pass", "a condition in a loop header"),
+        ("[name for name in (a if x else b)]", "a condition in a loop header"),
+        ("while (a if x else b): pass", "a condition in a loop header"),
+        ("attempts += self.stopping and state == 'waiting'", "arithmetic on a boolean"),
+        ("generation + (mode in MODES)", "arithmetic on a boolean"),
+        ("count + check.is_regular", "arithmetic on a boolean"),
+        ("text * bool(names)", "arithmetic on a boolean"),
+    ],
+)
+def test_packed_line_is_found(source: str, packing: str) -> None:
+    assert list(find_packed_lines(source)) == [f"1: {packing}"]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        '''f"{', '.join(names)}: {2 * count:g}"''',
+        "verb = 'are' if count > 1 else 'is'",
+        "[name for name in names if name]",
+        "while is_running and count < 3: pass",
+        "now_s + (timeout_s or 1.0)",
+    ],
+)
+def test_plain_line_is_accepted(source: str) -> None:
+    assert list(find_packed_lines(source)) == []
+
+
+# -------------------------------------------------------------------------------------------------------------- names
+
+
+def find_repeated_names(sources: Mapping[Path, str]) -> list[str]:
+    """Every name that several of these modules have, or that several of their public classes have."""
+    names = Counter(path.name for path in sources if not path.name.startswith("__"))
+    for source in sources.values():
+        module = cast("ast.Module", list_nodes(source)[0])
+        classes = [node.name for node in module.body if isinstance(node, ast.ClassDef)]
+        names.update(name for name in classes if not name.startswith("_"))
+    return sorted(name for name, count in names.items() if count > 1)
+
+
+def test_names_of_modules_and_public_classes_are_used_once() -> None:
+    assert find_repeated_names({path: path.read_text() for path in PRODUCT}) == []
+
+
+def test_repeated_name_is_found() -> None:
+    source = "class Report: pass\nclass _Record: pass"
+    paths = ("a/node.py", "b/node.py")
+    assert find_repeated_names({Path(path): source for path in paths}) == ["Report", "node.py"]
+    assert find_repeated_names({Path("a/__init__.py"): source, Path("b/__init__.py"): ""}) == []
