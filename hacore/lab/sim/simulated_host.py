@@ -53,11 +53,9 @@ from hacore.operations.driver import (
 )
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.protocol.requests import (
-    ABSENT,
     EXIT_NOTICE,
     JSON,
     Busy,
-    Document,
     EmitEvent,
     Outcome,
     Request,
@@ -107,7 +105,6 @@ class _Client:
     name: str
     """That of the replicated data."""
     call_timeout: CallTimeout
-    lock: Document = ABSENT
 
 
 class Replicas:

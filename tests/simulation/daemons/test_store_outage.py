@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
@@ -127,18 +126,6 @@ def test_peers_need_not_reach_each_other_while_the_store_works(timing: Timing) -
     for node in cluster.sim.nodes.values():
         node.unreachable_peers.update(cluster.sim.nodes)
     cluster.assert_uninterrupted(timing.failover_s)
-
-
-def test_peer_with_an_older_version_prevents_extensions_even_while_it_is_off(timing: Timing) -> None:
-    """That version ignores the peers of a lock, and could take the lock after its next boot."""
-    cluster = OutageCluster("ct:1", "ct:2", timing=timing)
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(1)
-    cluster.sim.write(heartbeat_key("n3"), {"by": "crm", "at_s": cluster.sim.now})
-    cluster.sim.run(3 * timing.offline_s)
-    assert cluster.listed_peers("n2") == ["n1", "n2", "n3"]
-    cluster.lose_store()
-    cluster.wait_until(timing.watchdog_s, lambda: not any(node.armed for node in cluster.sim.nodes.values()))
 
 
 def test_isolation_from_the_store_ends_in_a_failover(timing: Timing) -> None:
