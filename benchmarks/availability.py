@@ -41,7 +41,7 @@ from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.skip_idle import advance
 from hacore.protocol import properties
-from hacore.protocol.timing import PRESETS, Timing
+from hacore.protocol.durations import PRESETS, Timing
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

@@ -27,7 +27,7 @@ from benchmarks.pacemaker.clusters import Cluster, HacoreCluster, PacemakerClust
 from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SYSTEMS, THIS, Cell, Result, evaluate, format_markdown
 from benchmarks.pacemaker.trials import TRIALS, Run
 from hacore.linux.clock import now_s
-from hacore.protocol.timing import PRESETS
+from hacore.protocol.durations import PRESETS
 from tests.support.clusters.process_cluster import ROOT
 
 BOOT_S = 2.0

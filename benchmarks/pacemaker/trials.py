@@ -18,7 +18,7 @@ from benchmarks.pacemaker.clusters import MONITOR_S, Cluster, HacoreCluster
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import is_idle, thread_dirs
-from hacore.protocol.timing import PRESETS
+from hacore.protocol.durations import PRESETS
 
 Figures: TypeAlias = dict[str, float]
 

@@ -35,8 +35,8 @@ from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.manager.dry_run import with_documents
 from hacore.manager.node_lifecycle import Registration, advise_refused_machine
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import Snapshot, Unavailable
-from hacore.protocol.timing import Timing
 from hacore.reports.collectors import find_missing
 from hacore.runtime.joining import identify_machine
 from hacore.trace.reader import HARDWARE_EVENTS_FILE

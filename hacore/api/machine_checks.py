@@ -20,7 +20,7 @@ from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 
 MIN_FREE_MIB = 200
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})

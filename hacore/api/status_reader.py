@@ -31,9 +31,9 @@ from hacore.explain.cluster_status import ClusterStatus, build_status
 from hacore.explain.cluster_view import ClusterView, LocalPower, timing_or_default
 from hacore.explain.conditions import Condition, WarningCode
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.protocol.durations import TimingError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot
-from hacore.protocol.timing import TimingError
 from hacore.runtime.lease_messages import LOOPBACK, PeerDirectory
 
 

@@ -34,8 +34,8 @@ from hacore.explain.findings import Finding, fail, ok, warn
 from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
+from hacore.protocol.durations import TimingError
 from hacore.protocol.requests import Snapshot, Unavailable
-from hacore.protocol.timing import TimingError
 
 LARGE_DOCUMENT_MIB = 1.0
 MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'

@@ -11,7 +11,7 @@ from hacore.api.store_access import has_cluster
 from hacore.config.directory import TIMING_NAMES, check_timing_names, read_members, read_settings
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.protocol.timing import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
+from hacore.protocol.durations import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
 
 DERIVED_NAMES = tuple(field.name for field in fields(Timing) if not field.init)
 

@@ -34,9 +34,9 @@ from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
 from hacore.linux.own_process import command_of_process, own_command
 from hacore.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
-from hacore.protocol.timing import Timing
 from hacore.runtime.supervisor import DAEMONS
 
 POLL_INTERVAL_S = 0.05

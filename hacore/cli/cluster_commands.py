@@ -22,7 +22,7 @@ from hacore.cli.plan_commands import report_change
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.schema import CLUSTER_SETTINGS, Secret, dump
 from hacore.errors import OperationFailedError, WaitTimeoutError
-from hacore.protocol.timing import SAFETY_INEQUALITY, Timing
+from hacore.protocol.durations import SAFETY_INEQUALITY, Timing
 
 
 def _list_settings() -> str:

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from hacore.protocol.timing import PRESETS
+from hacore.protocol.durations import PRESETS
 
 
 @contextmanager

@@ -27,9 +27,9 @@ from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, dump, m
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
+from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.names import check_node
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.protocol.timing import Timing, TimingError
 
 OPERATOR_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 0.2

@@ -18,7 +18,7 @@ from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.plugins import Plugins
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.file_access import make_private_directory
-from hacore.protocol.timing import PRESETS, CallTimeout, Timing
+from hacore.protocol.durations import PRESETS, CallTimeout, Timing
 
 NETWORK_OUTAGE_S = 40.0
 """Services of a new cluster survive an outage of the whole network for this long, such as the restart of a switch."""

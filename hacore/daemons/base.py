@@ -16,6 +16,7 @@ from typing import Any, ClassVar, NamedTuple, TypeVar
 from transitions import EventData, Machine
 
 from hacore.documents.validation import DocumentFilter
+from hacore.protocol.durations import CallTimeout, Timing
 from hacore.protocol.locks import EXTENDS_LEASES, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -37,7 +38,6 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import Action, Fact, FactSource, Row, Table, TableError
 from hacore.protocol.tables import GRANTED, HEARTBEAT, QUORATE, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.timing import CallTimeout, Timing
 
 
 class Stepper:

@@ -20,6 +20,7 @@ from hacore.manager.node_checks import read_checks
 from hacore.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.manager.round_state import Event, NodeObservations
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing, start_pause_s
 from hacore.protocol.locks import (
     DEPARTED,
     FENCING_OWNER,
@@ -54,7 +55,6 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import Action, Fact, Row, Table
 from hacore.protocol.tables import crm_table as protocol
-from hacore.protocol.timing import Timing, start_pause_s
 
 
 class FailureTimer:

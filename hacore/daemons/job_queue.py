@@ -20,8 +20,8 @@ from hacore.daemons.shutdown import ShutdownStops
 from hacore.daemons.start_gate import NodeChecks, StartGate
 from hacore.documents.checks import is_ready
 from hacore.documents.schema import ServiceRecord, member_key
+from hacore.protocol.durations import Timing, start_pause_s
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
-from hacore.protocol.timing import Timing, start_pause_s
 
 CHECK_BATCH_SIZE = 64
 """How many checks one step starts at most. More would delay the next renewal."""

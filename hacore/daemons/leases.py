@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import members_of, status_summary_of
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -32,7 +33,6 @@ from hacore.protocol.requests import (
     Snapshot,
     ask,
 )
-from hacore.protocol.timing import Timing
 
 
 class PeerSelection:

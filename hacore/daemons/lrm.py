@@ -39,6 +39,7 @@ from hacore.documents.schema import (
 from hacore.manager.node_checks import check_reports_of
 from hacore.manager.node_lifecycle import machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import (
     JSON,
@@ -61,7 +62,6 @@ from hacore.protocol.requests import (
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.tables import MAINTENANCE_REQUESTED
 from hacore.protocol.tables import lrm_table as protocol
-from hacore.protocol.timing import Timing
 
 _MODE_BY_ACTION = {
     protocol.SET_MODE_ACTIVE: "active",

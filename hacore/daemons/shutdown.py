@@ -7,9 +7,9 @@ from math import inf
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import lrm_of, status_summary_of
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, has_departed
 from hacore.protocol.requests import Job, Purpose, Snapshot
-from hacore.protocol.timing import Timing
 
 MAX_GUARD_ATTEMPTS = 3
 """For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""

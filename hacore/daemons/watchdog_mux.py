@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from hacore.daemons.base import Evaluators, StateMachine, performs
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     NO_DEADLINE,
     Accepted,
@@ -25,7 +26,6 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import Action, Fact
 from hacore.protocol.tables import watchdog_table as protocol
-from hacore.protocol.timing import Timing
 
 
 class WatchdogMux(StateMachine):

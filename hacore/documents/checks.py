@@ -12,8 +12,8 @@ import msgspec
 
 from hacore.documents.schema import Resource
 from hacore.errors import InvalidInputError
+from hacore.protocol.durations import MAX_VALUE
 from hacore.protocol.requests import Health
-from hacore.protocol.timing import MAX_VALUE
 
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 UNMONITORED = "unmonitored"

@@ -44,8 +44,8 @@ from hacore.documents.schema import (
     settings_of,
     static_stats_of,
 )
+from hacore.protocol.durations import Timing, start_pause_s
 from hacore.protocol.requests import JSON, Health, Snapshot
-from hacore.protocol.timing import Timing, start_pause_s
 
 T = TypeVar("T")
 

@@ -59,9 +59,9 @@ from hacore.manager.node_checks import NO_REPORT, read_checks
 from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
 from hacore.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.manager.start_order import describe_waits
+from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Busy, Health, Snapshot
-from hacore.protocol.timing import Timing, TimingError
 
 if TYPE_CHECKING:
     from hacore.drivers.stores.etcd_admin import EtcdHealth

@@ -17,9 +17,9 @@ from hacore.documents.validation import DocumentFilter
 from hacore.explain.timeline import Timeline
 from hacore.explain.wording import Evidence, join_names
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import UNKNOWN_OWNER, Lock, agent_lock_key
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.timing import Timing
 from hacore.trace.reader import Line, RevisionKey, TimedLine, revision_key
 
 MIN_EVIDENCE_S = 0.01

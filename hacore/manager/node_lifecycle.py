@@ -29,9 +29,7 @@ import msgspec
 
 from hacore.documents.schema import dump, lrm_of, members_of, resources_of, settings_of, status_of, update_of
 from hacore.errors import RefusedError
-from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
-from hacore.protocol.requests import Snapshot, Transact
-from hacore.protocol.timing import (
+from hacore.protocol.durations import (
     REQUIREMENTS,
     Timing,
     TimingError,
@@ -39,6 +37,8 @@ from hacore.protocol.timing import (
     min_pause_watchdog_s,
     min_watchdog_s,
 )
+from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.protocol.requests import Snapshot, Transact
 
 STABLE_STATES = frozenset({"started", "stopped"})
 """States that a service leaves only on request or after a failure."""

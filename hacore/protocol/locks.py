@@ -10,8 +10,8 @@ live are not used, so the expiry of a lock is judged by the process that wants t
 3. Each new owner raises the token. Writes and releases are conditional on it.
 
 If the owner sent its last renewal at real time s, the store wrote it at or after s. So the watcher saw it after s and
-takes the lock after s + lifetime: after the owner's node was reset, if the inequality in :mod:`hacore.protocol.timing`
-holds.
+takes the lock after s + lifetime: after the owner's node was reset, if the inequality in
+:mod:`hacore.protocol.durations` holds.
 
 The owner of a node's lock can also extend this *lease* without the store. The lock lists its *peers*, and only their
 clocks count for its expiry. If each of them restarts its count after a request that was sent at s, the same argument
@@ -28,8 +28,8 @@ from collections.abc import Iterable
 from math import inf
 from typing import NamedTuple
 
+from hacore.protocol.durations import MAX_VALUE
 from hacore.protocol.requests import JSON, Document, Snapshot
-from hacore.protocol.timing import MAX_VALUE
 
 MANAGER_LOCK_KEY = "lock/manager"
 FENCING_OWNER = "fencing"

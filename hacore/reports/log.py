@@ -21,8 +21,8 @@ from hacore.explain.event_types import INFO, format_event, severity
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import ordinary_priority_prefix
 from hacore.linux.tasks import MAX_QUEUED, BackgroundWriter
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import EmitEvent, Unavailable
-from hacore.protocol.timing import Timing
 
 COMMAND_TIMEOUT_S = 30.0
 """How long the command may take. After that its process group is killed."""

@@ -28,8 +28,8 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.own_process import own_command
 from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.manager.node_lifecycle import TimingChange
+from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Read, Snapshot
-from hacore.protocol.timing import Timing, TimingError
 from hacore.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.runtime.lease_messages import LeaseServer
 

@@ -31,6 +31,7 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SystemdNotifier
 from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter, Task
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     Clock,
     EmitEvent,
@@ -43,7 +44,6 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.protocol.timing import Timing
 from hacore.reports.history_writer import HistoryWriter, IncidentKeeper
 from hacore.reports.log import Log, Notifier, StoreHealth
 from hacore.runtime.joining import NodeStore, identify_machine

@@ -40,8 +40,8 @@ from hacore.manager.node_lifecycle import (
     machine_of,
     timing_key,
 )
+from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
-from hacore.protocol.timing import Timing, TimingError
 from hacore.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 
 SYSFS = Path("/sys")

@@ -26,6 +26,7 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SurvivingRecord, SystemdNotifier, protect_process
 from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     Clock,
     CloseHardware,
@@ -39,7 +40,6 @@ from hacore.protocol.requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
-from hacore.protocol.timing import Timing
 from hacore.reports.log import Log
 from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.supervisor import wait_until_needed

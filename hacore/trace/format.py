@@ -24,6 +24,7 @@ import msgspec
 
 from hacore import __version__
 from hacore.protocol.catalog import TABLES, digest
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     Accepted,
     CloseHardware,
@@ -45,7 +46,6 @@ from hacore.protocol.requests import (
     Snapshot,
     Unavailable,
 )
-from hacore.protocol.timing import Timing
 
 ANSWER_KINDS = {
     kind.__name__: kind

@@ -34,8 +34,8 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.errors import InvalidInputError
+from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.properties import STORE_ORDER, PropertyDeclaration
-from hacore.protocol.timing import Timing, TimingError
 from hacore.trace.format import recorded_timing
 
 HARDWARE_EVENTS_FILE = "events.jsonl"

@@ -22,8 +22,8 @@ import msgspec
 from hacore.documents.redaction import SnapshotHider, hide_request
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
-from hacore.protocol.timing import Timing
 from hacore.trace import trace_file
 from hacore.trace.format import process_start, request_line
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from hacore.protocol import properties, timing
+from hacore.protocol import durations, properties
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import PropertyDeclaration
 from hacore.protocol.table import Action, Fact, Row, Table
@@ -59,7 +59,7 @@ REPLY_ACTIONS = frozenset({protocol.ACCEPT, protocol.REFUSE})
 
 @dataclass(frozen=True)
 class MultiplexerConfig:
-    """The number of clients, and durations in ticks, named as in :mod:`hacore.protocol.timing`."""
+    """The number of clients, and durations in ticks, named as in :mod:`hacore.protocol.durations`."""
 
     clients: int = 2
     watchdog_s: int = 3
@@ -73,11 +73,11 @@ class MultiplexerConfig:
 
     @property
     def reset_s(self) -> int:
-        return int(timing.reset_s(self))
+        return int(durations.reset_s(self))
 
     @property
     def long_lead_s(self) -> int:
-        return int(timing.long_lead_s(self))
+        return int(durations.long_lead_s(self))
 
 
 SMALL_CONFIG = MultiplexerConfig(watchdog_s=6, hardware_s=2, long_hardware_s=3)

@@ -1,7 +1,7 @@
 """Compute the shortest safe timeouts with Z3, in exact fractions, and show what goes wrong below them.
 
-The requirements are the formulas of :mod:`hacore.protocol.timing`, applied to Z3 terms. A model of two clocks confirms
-that they are sufficient and necessary. Both clocks may be wrong by at most ``drift``: one determines when the lock's
+The requirements are the formulas of :mod:`hacore.protocol.durations`, applied to Z3 terms. A model of two clocks
+confirms that they are sufficient and necessary. Both clocks may be wrong by at most ``drift``: one determines when the lock's
 owner ends its services, the other when another node may take the lock. :func:`find_early_takeover` returns a run in
 which the lock is taken too early. Such a run exists exactly when the safety inequality does not hold.
 """
@@ -16,8 +16,8 @@ from typing import Any
 
 import z3
 
-from hacore.protocol import timing
-from hacore.protocol.timing import REQUIREMENTS, TimingError
+from hacore.protocol import durations
+from hacore.protocol.durations import REQUIREMENTS, TimingError
 
 INPUT_SETTINGS = (
     *("outage_s", "round_s", "heartbeat_s", "call_timeout_s", "missed_rounds"),
@@ -60,12 +60,12 @@ class Synthesis:
 
     @property
     def reset_s(self) -> Fraction:
-        return Fraction(timing.reset_s(SimpleNamespace(**self.settings)))
+        return Fraction(durations.reset_s(SimpleNamespace(**self.settings)))
 
     @property
     def pause_s(self) -> Fraction:
         """How long an LRM, or its connection to the store, may stall without a watchdog reset."""
-        return self.minimum["watchdog_s"] - Fraction(timing.guarded_round_s(SimpleNamespace(**self.settings)))
+        return self.minimum["watchdog_s"] - Fraction(durations.guarded_round_s(SimpleNamespace(**self.settings)))
 
 
 def synthesise(settings: Mapping[str, object]) -> Synthesis:
@@ -95,15 +95,15 @@ class _Requirements:
         self.terms = {name: z3.Real(name) for name in (*MINIMISED_SETTINGS, *FAILOVER_BOUNDS, "wait_s")}
         settings = self.settings = SimpleNamespace(**given, **{name: self.terms[name] for name in MINIMISED_SETTINGS})
         # Fractions and terms do not mix, so numbers become terms after reset_s has been computed from them.
-        settings.reset_s = timing.reset_s(settings)
+        settings.reset_s = durations.reset_s(settings)
         terms = SimpleNamespace(**{name: _lift(value) for name, value in vars(settings).items()})
         wait = self.terms["wait_s"]
         self.required = {text: holds(terms) for text, holds in REQUIREMENTS.items()}
         self.fixed = {f"{name} = {float(value):g}": self.terms[name] == _to_z3(value) for name, value in fixed.items()}
         self.definitions = [
-            *(wait >= each for each in timing.failover_waits_s(terms)),
-            self.terms["failover_s"] >= timing.failover_s(terms, wait),
-            self.terms["failover_with_master_s"] >= timing.failover_with_master_s(terms, wait),
+            *(wait >= each for each in durations.failover_waits_s(terms)),
+            self.terms["failover_s"] >= durations.failover_s(terms, wait),
+            self.terms["failover_with_master_s"] >= durations.failover_with_master_s(terms, wait),
         ]
 
     def _constraints(self) -> Iterator[Any]:

@@ -26,7 +26,7 @@ from hacore.explain.findings import FindingCode
 from hacore.lab.diagrams.dot import group_states
 from hacore.lab.diagrams.render import markdown_table
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.timing import DERIVABLE_NAMES, Timing
+from hacore.protocol.durations import DERIVABLE_NAMES, Timing
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}

@@ -24,9 +24,9 @@ from hacore.explain.trace_evidence import NotInTraceError
 from hacore.explain.wording import describe_entry
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.table import Machine
 from hacore.protocol.tables.copy_table import COPY
-from hacore.protocol.timing import Timing
 from hacore.trace.format import recorded_timing
 from hacore.trace.reader import (
     HARDWARE_EVENTS_FILE,

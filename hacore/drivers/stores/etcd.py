@@ -36,8 +36,8 @@ from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport, read_healt
 from hacore.drivers.stores.etcd_connection import EtcdConnection, NoAnswerError, TlsFiles, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 from hacore.linux.clock import now_s
+from hacore.protocol.durations import CallTimeout
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.protocol.timing import CallTimeout
 
 SILENCE_LIMIT_S = 60.0
 """A connection without messages for this long is replaced, because it may have broken unnoticed."""

@@ -26,7 +26,7 @@ from hacore.drivers.stores.etcd_connection import (
 )
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
-from hacore.protocol.timing import CallTimeout
+from hacore.protocol.durations import CallTimeout
 
 TRANSACTION_PATH = "/v3/kv/txn"
 UNAUTHENTICATED = 401

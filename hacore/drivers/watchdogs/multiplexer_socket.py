@@ -32,8 +32,8 @@ from hacore.linux import unix_socket
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.unix_socket import Connection, Server, SocketClient, connect, get_number
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import NO_ANSWER, Accepted, Message, Refused
-from hacore.protocol.timing import Timing
 
 MAX_UNANSWERED = 64
 """The most unanswered messages per client. Clients wait for each answer, or time out, before they send the next

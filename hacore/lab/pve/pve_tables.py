@@ -6,7 +6,7 @@ from hacore.lab.pve.lrm_rows import LRM_SUBSTITUTIONS, WORKER_SUBSTITUTIONS
 from hacore.lab.pve.master_rows import MANAGER_SUBSTITUTIONS, SERVICE_SUBSTITUTIONS
 from hacore.lab.pve.substitution import apply_substitutions
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 
 SUBSTITUTIONS = (*LRM_SUBSTITUTIONS, *WORKER_SUBSTITUTIONS, *MANAGER_SUBSTITUTIONS, *SERVICE_SUBSTITUTIONS)
 """Everything that Proxmox VE HA does differently."""

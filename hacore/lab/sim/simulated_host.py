@@ -52,6 +52,7 @@ from hacore.operations.driver import (
     StartRefusedError,
 )
 from hacore.operations.host import ServiceHost, StartRecords
+from hacore.protocol.durations import CallTimeout
 from hacore.protocol.requests import (
     EXIT_NOTICE,
     JSON,
@@ -66,7 +67,6 @@ from hacore.protocol.requests import (
     ask,
 )
 from hacore.protocol.table import Table
-from hacore.protocol.timing import CallTimeout
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:

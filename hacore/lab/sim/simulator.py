@@ -37,6 +37,7 @@ from hacore.lab.sim.simulated_host import Replicas, track_health
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.manager.commands import end_shutdown
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
     EXIT_NOTICE,
@@ -51,7 +52,6 @@ from hacore.protocol.requests import (
     Transact,
 )
 from hacore.protocol.table import Table
-from hacore.protocol.timing import Timing
 
 RESTART_DELAY_S = 1.0
 """A daemon that was killed is started again after this time."""

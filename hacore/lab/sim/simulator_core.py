@@ -16,9 +16,9 @@ from hacore.lab.sim.cluster_state import LoadStats, MemoryStore, Services
 from hacore.lab.sim.event_log import EventLog
 from hacore.lab.sim.mirror import Mirror, Replica
 from hacore.lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import JSON, Committed, Conflict, Job, Outcome, Transact
-from hacore.protocol.timing import Timing
 
 
 class EventQueue:

@@ -16,8 +16,8 @@ from typing import Any
 
 from hacore.documents.schema import STATUS
 from hacore.lab.sim.simulator import Simulator
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
-from hacore.protocol.timing import Timing
 
 POLL_INTERVAL_S = 1.0
 """The interval in which the state is checked for changes."""

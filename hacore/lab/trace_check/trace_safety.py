@@ -28,10 +28,10 @@ from hacore.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.manager.node_lifecycle import machine_key
 from hacore.protocol import properties
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.protocol.properties import RESET_BEFORE_TAKEOVER, UNTOUCHED_STATES
 from hacore.protocol.requests import NO_ANSWER, Document, Purpose
-from hacore.protocol.timing import Timing
 from hacore.trace.format import ROUNDING_S
 from hacore.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, TraceProblem, Traces
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hacore.config.store_backends import EtcdBackend
-from hacore.protocol.timing import PRESETS, Timing
+from hacore.protocol.durations import PRESETS, Timing
 
 
 @pytest.fixture(

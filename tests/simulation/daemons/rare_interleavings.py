@@ -15,9 +15,9 @@ from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.node_state import Deferral, SimProcess
 from hacore.lab.sim.simulated_host import SimulatedDriver
 from hacore.lab.sim.state_checker import InvariantChecker
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Transact
-from hacore.protocol.timing import Timing
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

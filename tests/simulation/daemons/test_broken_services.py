@@ -10,10 +10,10 @@ from hacore.lab.sim.cluster_state import MEMBERS
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.table import Table
 from hacore.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
-from hacore.protocol.timing import Timing
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -9,7 +9,7 @@ import pytest
 from hacore.config.directory import timing_of
 from hacore.config.store_backends import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
 from hacore.documents.schema import Settings
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -16,8 +16,8 @@ from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.checker import check_merged
 from hacore.linux.clock import time_of_day_s
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import Snapshot
-from hacore.protocol.timing import Timing
 from hacore.trace.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests

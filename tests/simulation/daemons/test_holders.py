@@ -7,7 +7,7 @@ from hacore.evidence import verdicts
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.documents.schema import SETTINGS
 from hacore.lab.sim.node_links import fencing_setting
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

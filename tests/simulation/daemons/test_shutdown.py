@@ -10,9 +10,9 @@ from hacore.documents.rules import StartOrder
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_key
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.state_checker import InvariantChecker
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import EmitEvent, Request, Start, Stop
-from hacore.protocol.timing import Timing
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution

@@ -9,8 +9,8 @@ from hacore.evidence import verdicts
 from hacore.evidence.observations import Leftover, MainProcess, Processes
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state_checker import ViolationError
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import KillServices
-from hacore.protocol.timing import Timing
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables

@@ -17,11 +17,11 @@ from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.manager.round_state import NodeObservations
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import Clock, LeaseMessage, RequestGenerator, Snapshot, ask
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, replica_table, service_table, watchdog_table
-from hacore.protocol.timing import Timing
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
 

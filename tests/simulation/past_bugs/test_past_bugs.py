@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
-from hacore.protocol.timing import Timing, TimingError
+from hacore.protocol.durations import Timing, TimingError
 from tests.simulation.past_bugs.bugs import BUGS, PastBug
 from tests.simulation.tracing import traced_in_long_tests
 

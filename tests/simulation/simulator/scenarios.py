@@ -12,7 +12,7 @@ from hacore.lab.sim.scenario_runner import ScenarioRun
 from hacore.lab.sim.trace_writer import record_in_memory
 from hacore.lab.trace_check.checker import check_merged
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from hacore.trace.reader import merge_traces
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"

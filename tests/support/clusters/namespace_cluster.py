@@ -24,7 +24,7 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, read_file, read_process
-from hacore.protocol.timing import PRESETS, Timing
+from hacore.protocol.durations import PRESETS, Timing
 from tests.support.clusters.fake_clocks import NodeClocks
 from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster
 from tests.support.etcd.cluster import call_member

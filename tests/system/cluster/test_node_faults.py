@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.linux.clock import now_s
-from hacore.protocol.timing import PRESETS
+from hacore.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs, needs_ipmi
 from tests.support.clusters import outages
 from tests.support.clusters.fake_clocks import needs_compiler

@@ -12,8 +12,8 @@ import pytest
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore
+from hacore.protocol.durations import CallTimeout, Timing
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.protocol.timing import CallTimeout, Timing
 from tests.support.etcd.cluster import wait_for
 
 pytestmark = pytest.mark.timed

@@ -14,8 +14,8 @@ import pytest
 from hacore.documents.schema import SETTINGS, settings_of
 from hacore.lab.local.demo import TIMING
 from hacore.linux.clock import now_s
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
-from hacore.protocol.timing import Timing
 from hacore.runtime import crm_host
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster

@@ -15,9 +15,9 @@ from hacore.lab.local.event_feed import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.procfs import descendants
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import EmitEvent, PowerOff
 from hacore.protocol.table import Table
-from hacore.protocol.timing import Timing
 from hacore.trace import recorder
 from hacore.trace.reader import read_traces
 from hacore.trace.recorder import Trace

@@ -268,7 +268,7 @@ def run_multiplexer(fault: str) -> None:
     fault or, if it is a pause between reading the clock and feeding, since the deadline."""
     from hacore.config.machine import state_path  # noqa: PLC0415
     from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
-    from hacore.protocol.timing import Timing  # noqa: PLC0415
+    from hacore.protocol.durations import Timing  # noqa: PLC0415
 
     timing = Timing(**TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
@@ -301,7 +301,7 @@ def outlast_pause() -> None:
     """Pause the multiplexer for longer than ``hardware_s``. Then report the time since the deadline until the reset."""
     from hacore.config.machine import state_path  # noqa: PLC0415
     from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
-    from hacore.protocol.timing import Timing  # noqa: PLC0415
+    from hacore.protocol.durations import Timing  # noqa: PLC0415
 
     timing = Timing(**TOLERANT_TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]

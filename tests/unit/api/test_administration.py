@@ -15,7 +15,7 @@ from hacore.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
 from hacore.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.trace_writer import write_traces
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
 

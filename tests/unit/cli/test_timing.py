@@ -4,7 +4,7 @@ import pytest
 
 from hacore.cli.output import field_docs
 from hacore.config.directory import TIMING_NAMES
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
 

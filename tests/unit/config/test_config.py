@@ -15,7 +15,7 @@ from hacore.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, Pmxcf
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import watchdog_info
-from hacore.protocol.timing import PRESETS, Timing, guarded_round_s, min_offline_s
+from hacore.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 

@@ -10,6 +10,7 @@ from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import (
     Clock,
@@ -27,7 +28,6 @@ from hacore.protocol.requests import (
 )
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.timing import Timing
 from tests.unit.daemons.drive import drive, fired_rows
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")

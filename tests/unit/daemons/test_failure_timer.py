@@ -2,7 +2,7 @@
 
 from hacore.daemons.crm import FailureTimer
 from hacore.documents.schema import NodeFailure
-from hacore.protocol.timing import MAX_FAILBACK_DOUBLINGS, Timing
+from hacore.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing
 
 FENCED = NodeFailure("n1")
 

@@ -10,8 +10,8 @@ from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.second_copies import PresenceChecks
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import Job, Outcome, Problem, Purpose
-from hacore.protocol.timing import Timing
 
 MONITOR_S = 5.0
 

@@ -2,9 +2,9 @@
 
 from hacore.daemons.leases import PeerSelection
 from hacore.documents.schema import MEMBERS
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.timing import Timing
 
 
 def select_peers(*, online: str) -> str:

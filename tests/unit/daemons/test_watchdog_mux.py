@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hacore.daemons.watchdog_mux import WatchdogMux
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     Accepted,
     Clock,
@@ -24,7 +25,6 @@ from hacore.protocol.requests import (
     ShortenTimeout,
 )
 from hacore.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
-from hacore.protocol.timing import Timing
 from tests.unit.daemons.drive import drive, fired_rows
 
 TIMING = Timing()

@@ -18,9 +18,9 @@ from hacore.documents.schema import (
     dump,
 )
 from hacore.manager.node_lifecycle import TimingChange, can_coexist, timing_key
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.timing import Timing
 
 NODES = ["n1", "n2", "n3"]
 SLOW = Timing(round_s=10.0)

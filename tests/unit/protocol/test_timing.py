@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hacore.config.directory import check_timing_names, timing_of
 from hacore.documents.schema import Settings
-from hacore.protocol.timing import Timing, TimingError
+from hacore.protocol.durations import Timing, TimingError
 
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""

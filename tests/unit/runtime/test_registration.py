@@ -14,8 +14,8 @@ from hacore.drivers.stores import Store
 from hacore.lab.trace_check.checker import check
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
-from hacore.protocol.timing import Timing
 from hacore.runtime.joining import NodeStore, identify_machine, try_to_register
 from hacore.trace.recorder import Trace
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
-from hacore.protocol.timing import Timing
+from hacore.protocol.durations import Timing
 from hacore.runtime.daemon_host import time_to_turn_s
 
 TIMING = Timing(outage_s=8.0, call_timeout_s=0.25)

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import Committed, EmitEvent, Unavailable
-from hacore.protocol.timing import Timing
 from hacore.reports.log import StoreHealth
 
 GOOD, SLOW, FAILED = (Committed(1), 0.01), (Committed(1), 0.5), (Unavailable("no leader"), 0.3)

@@ -24,9 +24,9 @@ from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.skip_idle import advance
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
+from hacore.protocol.durations import Timing
 from hacore.protocol.locks import agent_lock_key
 from hacore.protocol.requests import Request, Transact
-from hacore.protocol.timing import Timing
 
 FAULT_KIND_PROBABILITY = 0.45
 """The probability that a kind of fault occurs in a fault phase."""
