@@ -63,7 +63,7 @@ def count_lines(modules: Iterable[str]) -> Counter[str]:
     lines = Counter[str]()
     for module in modules:
         path = Path(*module.split("."))
-        source = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+        source = path.with_suffix(".py") if path.with_suffix(".py").exists() else path / "__init__.py"
         part = "/".join(source.parent.parts[1:3]) or "hacore"
         lines[part] += len(source.read_text().splitlines())
     return lines

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hacore.api.metrics import METRICS
-from hacore.documents.schema import STATUS
+from hacore.documents.schema import RESOURCES, STATUS
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
@@ -62,6 +62,7 @@ FAULTS = [
 @pytest.fixture
 def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     """The series of `hacore metrics` for a healthy cluster."""
+    populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
     populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
