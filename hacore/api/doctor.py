@@ -27,7 +27,7 @@ from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
-from hacore.evidence.reset import forecast_reset
+from hacore.evidence.reset_forecast import forecast_reset
 from hacore.explain.cluster_view import ClusterView, LocalPower
 from hacore.explain.conditions import WarningCode, describe_invalid_document, find_conditions
 from hacore.explain.findings import Finding, fail, ok, warn

@@ -56,7 +56,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
-from hacore.evidence.reset import ResetForecast, forecast_reset
+from hacore.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Condition, WarningCode, find_conditions, find_request_warnings
 from hacore.linux.clock import time_of_day_s

@@ -22,7 +22,7 @@ from hacore.documents.schema import (
     started_version,
     status_of,
 )
-from hacore.evidence.reset import forecast_reset
+from hacore.evidence.reset_forecast import forecast_reset
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Condition, Subject, WarningCode, find_obstacles
 from hacore.linux.clock import time_of_day_s

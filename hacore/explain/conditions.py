@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Self
 from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, describe_doubtful_start
 from hacore.documents.schema import UNREADABLE, format_memory, members_of
-from hacore.evidence.reset import describe_reset, forecast_reset
+from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.explain.cluster_view import (
     ClusterView,
     InvalidDocument,

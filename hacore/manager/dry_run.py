@@ -37,7 +37,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer, collect_named_facts
 from hacore.errors import RefusedError
-from hacore.evidence.reset import ResetForecast, forecast_reset
+from hacore.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.manager.admission import Holdings
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.node_checks import assume_passing
