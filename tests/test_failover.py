@@ -1,7 +1,5 @@
 """One failover of real processes, as part of ``make test``. tests/system has the other faults."""
 
-import os
-import signal
 from contextlib import closing
 from pathlib import Path
 
@@ -24,7 +22,7 @@ def test_services_run_elsewhere_after_a_power_loss(tmp_path: Path) -> None:
         assert f"-> hacore local power {node} on" in cluster.run_hacore("doctor").stdout
         cluster.run_ok("local", "power", node, "on")
         cluster.wait_for("the node to boot", lambda: cluster.host_status()[node]["pid"])
-        os.kill(cluster.host_status()[node]["pid"], signal.SIGHUP)  # as restart-lrm does; harmless before the LRM runs
+        cluster.restart_lrm(node)  # harmless before the LRM runs
         cluster.wait_for("the node to return", cluster.is_settled)
         assert cluster.hardware_events("node_died") == []
         assert cluster.detector_events("overlap") == []

@@ -113,6 +113,12 @@ class Machines:
     def set_power(self, node: str, to: str) -> None:
         call_cluster(self.directory, {"do": "power", "node": node, "to": to}, MAX_WAIT_S)
 
+    def restart_lrm(self, node: str) -> None:
+        """Ask the node to restart its LRM, as a package update does, without waiting. A node that is off is skipped."""
+        if pid := self.host_status()[node]["pid"]:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGHUP)
+
     def host_status(self) -> dict[str, dict[str, Any]]:
         """Return the local cluster's status of each node: power, pid, watchdog_s."""
         answer: dict[str, dict[str, Any]] = call_cluster(self.directory, {"do": "status"})["nodes"]

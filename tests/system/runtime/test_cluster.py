@@ -85,7 +85,7 @@ def test_change_waits_for_a_restart(cluster: ProcessCluster) -> None:
 
     cluster.run_ok("set", WEB, "--set", "environment.COLOUR=green")
     node = cluster.running_services()[WEB][0]
-    cluster.run_ok("local", "restart-lrm", node)
+    cluster.restart_lrm(node)
     cluster.wait_for("its services to be unfrozen", cluster.is_settled)
     cluster.wait_for("the status to show it", lambda: shows_pending_restart(cluster))
     assert b"COLOUR=green" not in environment()
@@ -228,7 +228,7 @@ def test_lrm_is_restarted_and_its_services_run_on(cluster: ProcessCluster) -> No
     node = cluster.running_services()[WEB][0]
     before, lrm = cluster.running_services(), cluster.daemon_pid(node, "lrm")
     generation = lrm_of(cluster.read(), node).generation
-    cluster.run_ok("local", "restart-lrm", node)
+    cluster.restart_lrm(node)
     cluster.wait_for("a restart of the LRM", lambda: lrm_of(cluster.read(), node).generation > generation)
     cluster.wait_for("its services to be unfrozen", cluster.is_settled)
     assert cluster.running_services() == before

@@ -83,7 +83,7 @@ class FaultInjector:
                 case "pause":
                     self.signal_victims(signal.SIGSTOP)
                 case "restart":
-                    self.run_command("local", "restart-lrm", self.random.choice(self.cluster.nodes))
+                    self.cluster.restart_lrm(self.random.choice(self.cluster.nodes))
                 case verb:
                     self.run_command(verb, self.random.choice(sorted(SERVICES)), self.random.choice(self.cluster.nodes))
             time.sleep(self.random.uniform(0, 2.0))

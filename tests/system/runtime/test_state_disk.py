@@ -58,7 +58,7 @@ def restart_daemons(cluster: ProcessCluster) -> None:
     """Kill a CRM, restart an LRM in an orderly way, and wait until all is well again."""
     crm, lrm = cluster.daemon_pid("node1", "crm"), cluster.daemon_pid("node2", "lrm")
     os.kill(crm, signal.SIGKILL)
-    cluster.run_ok("local", "restart-lrm", "node2")
+    cluster.restart_lrm("node2")
     cluster.wait_for("another CRM", lambda: cluster.daemon_pids("node1", "crm") not in ([], [crm]))
     cluster.wait_for("another LRM", lambda: cluster.daemon_pids("node2", "lrm") not in ([], [lrm]))
     cluster.wait_for("everything to settle", cluster.is_settled)

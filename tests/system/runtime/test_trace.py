@@ -56,7 +56,7 @@ def stopped_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proces
     """The traces of a short cluster run."""
     cluster = ProcessCluster(tmp_path_factory.mktemp("traced"))
     cluster.settle()
-    cluster.run_ok("local", "restart-lrm", "node1")
+    cluster.restart_lrm("node1")
     cluster.wait_for("the LRM to restart", lambda: count_process_runs(cluster.trace("node1", "lrm"), "lrm") == 2)
     cluster.wait_for("its services to be unfrozen", cluster.is_settled)
     cluster.run_ok("relocate", "proc:web", "node2", "--wait", "40")
