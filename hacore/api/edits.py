@@ -498,6 +498,8 @@ def _check_admission(sid: str, written: Resource, snapshot: Snapshot) -> goals.P
     if not (entry and entry.proposal_id and entry.proposed_config == written.config):
         return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
     reports = collect_reports(snapshot, status, entry.proposal_id, current.node)
+    if "" in reports.values():  # a refusal names all nodes that have a copy, so it waits for the last report
+        return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
     for answer, problem, advice in (
         ("running", "already runs on", "stop it there"),
         ("unknown", "could not be checked on", "see the log of hacore there"),
