@@ -153,8 +153,9 @@ def test_move_is_listed_and_explained_from_the_store_alone(page: Page, traces: P
         page.locator("ol.list a").last.click()
         expect(page.get_by_label("Explanation")).to_contain_text("n2 was fenced, after it stopped responding")
         expect(page.get_by_label("Explanation")).to_contain_text("Missing evidence: the trace of n2")
-        page.goto(f"{url}#events/waiting/vm:1")
-        expect(page.get_by_label("Explanation")).to_contain_text("it runs on n1")
+        page.goto(f"{url}#events/waiting/vm:1")  # no cluster runs on this store, so its records prove no run
+        expect(page.get_by_label("Explanation")).to_contain_text("this is the last known state")
+        expect(page.get_by_label("Explanation")).to_contain_text("changed vm:1 from new to started")
 
 
 def test_failover_is_played_with_the_keyboard(page: Page, url: str) -> None:
