@@ -491,9 +491,8 @@ def _check_admission(sid: str, written: Resource, snapshot: Snapshot) -> goals.P
     if current is None or current.config != written.config:
         text = f"another command has changed {sid} meanwhile; see `hacore config {sid}`, and run this one again"
         return goals.Progress(text, done=False)
-    if sid not in status.services:  # it is searched for like a new service, before it gets a record
-        return goals.Progress("", done=True)
-    if entry and entry.config == written.config:
+    is_new = sid not in status.services  # then it is searched for like a new service, before it gets a record
+    if is_new or (entry and entry.config == written.config):
         return goals.Progress("", done=True)
     if not (entry and entry.proposal_id and entry.proposed_config == written.config):
         return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
