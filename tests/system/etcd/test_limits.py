@@ -23,8 +23,8 @@ QUOTA_BYTES = 4 * 2**20
 FILLER = "x" * 50_000
 
 
-class SmallEtcd:
-    """A member with a small quota and without compaction, and the configuration of a node that uses it."""
+class ConfiguredEtcd:
+    """An etcd member, and the configuration of a node that uses it."""
 
     def __init__(self, directory: Path, url: str, store: EtcdStore) -> None:
         self.directory, self.url, self.store = directory, url, store
@@ -57,15 +57,16 @@ class SmallEtcd:
 
 
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[SmallEtcd]:
+def etcd(tmp_path: Path) -> Iterator[ConfiguredEtcd]:
+    """Run an etcd member with a small quota and without compaction."""
     # Without batches, the size of the database shows each write at once.
     options = ["--quota-backend-bytes", str(QUOTA_BYTES), "--backend-batch-limit", "1"]
     with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
         wait_for_answer(store)
-        yield SmallEtcd(tmp_path, member.url, store)
+        yield ConfiguredEtcd(tmp_path, member.url, store)
 
 
-def test_warning_comes_while_writes_still_succeed(etcd: SmallEtcd) -> None:
+def test_warning_comes_while_writes_still_succeed(etcd: ConfiguredEtcd) -> None:
     assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["ok"], 0)
     while not etcd.store.read_space().members[etcd.url].is_near_quota():
         etcd.write(1)
@@ -74,7 +75,7 @@ def test_warning_comes_while_writes_still_succeed(etcd: SmallEtcd) -> None:
     etcd.write(1)
 
 
-def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd: SmallEtcd) -> None:
+def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd: ConfiguredEtcd) -> None:
     while isinstance(answer := etcd.store.transact({}, {"filler": FILLER}), Committed):
         pass
     assert isinstance(answer, Unavailable)
@@ -94,7 +95,7 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["ok"], 0)
 
 
-def test_missing_compaction_is_a_warning(etcd: SmallEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """First compaction has never run, then it has run once and stopped."""
     monkeypatch.setattr(etcd_admin, "FIRST_COMPACTION_REVISIONS", 15)
     monkeypatch.setattr(etcd_admin, "MAX_KEPT_REVISIONS", 40)
@@ -113,13 +114,17 @@ def test_member_without_a_quota_is_never_near_it(tmp_path: Path) -> None:
         assert not store.read_space().members[member.url].is_near_quota()
 
 
-def test_large_document_is_a_warning_while_it_can_be_written(etcd: SmallEtcd) -> None:
-    for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
-        assert isinstance(etcd.store.transact({}, {"filler": "x" * size_bytes}), Committed)
-        assert etcd.read_levels("document") == levels
+def test_large_document_is_a_warning_while_it_can_be_written(tmp_path: Path) -> None:
+    # Two such documents, and the pages that etcd copies for later writes, would exceed the small quota.
+    with one_member(tmp_path) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
+        wait_for_answer(store)
+        etcd = ConfiguredEtcd(tmp_path, member.url, store)
+        for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
+            assert isinstance(store.transact({}, {"filler": "x" * size_bytes}), Committed)
+            assert etcd.read_levels("document") == levels
 
 
-def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: SmallEtcd) -> None:
+def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: ConfiguredEtcd) -> None:
     before = read_snapshot(etcd.store)
     for size_bytes in (1_600_000, 2_600_000):  # above the limit of etcd, and above that of gRPC
         with pytest.raises(StoreError, match="max-request-bytes"):
