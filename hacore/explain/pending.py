@@ -31,7 +31,7 @@ from hacore.explain.trace_evidence import (
     outage_events,
     refuse_traced_part,
 )
-from hacore.explain.why import Answer, describe_last_changes, describe_missing_traces, require_service
+from hacore.explain.why import Answer, describe_course, describe_missing_traces, list_last_changes, require_service
 from hacore.explain.wording import (
     Evidence,
     describe_decisions,
@@ -64,14 +64,14 @@ def explain_waiting(view: ClusterView, history: ClusterHistory, sid: str, timeli
     """
     if sid and not _may_hide_services(view):
         require_service(view.snapshot, sid)
-    now_s, steps, detail = view.time_of_day_s, [], ""
+    now_s, steps, detail, offset_s = view.time_of_day_s, [], "", 0.0
     if timeline:
         traced = _read_traces(timeline, _build_view(timeline), sid)
         offset_s = timeline.to_time_of_day_s(timeline.end) - timeline.end
         steps = [replace(step, at=step.at + offset_s) for step in (*traced.causes, *traced.steps)]
         detail = "; ".join(cause.text for cause in traced.causes)
     if sid:
-        steps += describe_last_changes(history, sid)
+        steps += describe_course(history, list_last_changes(history, sid), sid, timeline, offset_s)
     answer = _build_answer(view, sid, now_s, TracedWait([], steps))
     untraced = {*members_of(view.snapshot)}.difference(timeline.nodes if timeline else ())
     return replace(answer, date=format_time(now_s), detail=detail, missing=describe_missing_traces(sorted(untraced)))

@@ -363,10 +363,9 @@ def _find_start(history: ClusterHistory, sid: str, move: Entry) -> Entry | None:
     return None
 
 
-def describe_last_changes(history: ClusterHistory, sid: str) -> list[Evidence]:
-    """Describe the last decision about a service, and its last failures."""
-    last = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
-    return [Evidence(entry.at_s, describe_step(history, _narrow(entry, sid))) for entry in last]
+def list_last_changes(history: ClusterHistory, sid: str) -> list[Entry]:
+    """Return the last decision about a service, and its last failures."""
+    return [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
 
 
 def _narrow(entry: Entry, sid: str) -> Entry:
@@ -422,15 +421,22 @@ def explain(history: ClusterHistory, incident: Incident, timeline: Timeline | No
         if not gap or incident.witness not in timeline.nodes:  # half of a trace would show a node that fell silent
             findings = _examine(incident, timeline)
     steps = list(_describe_last_sign(incident))
-    for entry in incident.course:
-        text = describe_step(history, _narrow(entry, incident.subject))
-        traced = timeline.find_entry(entry) if timeline else None
-        steps.append(Evidence(traced.at + offset_s, text, traced.lines) if traced else Evidence(entry.at_s, text))
+    steps += describe_course(history, incident.course, incident.subject, timeline, offset_s)
     steps += (replace(step, at=step.at + offset_s) for step in findings.steps)
     first = findings.first and replace(findings.first, at=findings.first.at + offset_s)
     then = tuple(sorted(dict.fromkeys(steps), key=lambda step: step.at))
     missing = (*incident.missing, gap) if gap else tuple(incident.missing)
     return Answer(incident.short, at_s, first, then, format_time(at_s), findings.summary, missing)
+
+
+def describe_course(
+    history: ClusterHistory, entries: Iterable[Entry], subject: str, timeline: Timeline | None, offset_s: float
+) -> Iterator[Evidence]:
+    """Yield entries as steps. One that the traces have gets its lines, and its time there plus ``offset_s``."""
+    for entry in entries:
+        text = describe_step(history, _narrow(entry, subject))
+        traced = timeline.find_entry(entry) if timeline else None
+        yield Evidence(traced.at + offset_s, text, traced.lines) if traced else Evidence(entry.at_s, text)
 
 
 def explain_traced(timeline: Timeline, incident: Incident) -> Answer:
