@@ -13,9 +13,8 @@ from typing import Any, TypeVar, get_type_hints
 
 import msgspec
 
-from hacore.documents.schema import Resource, members_of, resources_of
+from hacore.documents.schema import Resource, check_node, check_sid, members_of, resources_of
 from hacore.errors import ArgumentError, NotFoundError, RefusedError
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot
 
 

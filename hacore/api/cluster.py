@@ -18,16 +18,14 @@ from hacore.api.control import plan_command
 from hacore.api.redundancy import NO_QUORUM
 from hacore.api.repairs import Documents
 from hacore.api.service_config import RequestedState
-from hacore.api.status_reader import StatusReader, find_quorum_warnings
+from hacore.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, open_as_operator, read
 from hacore.documents.rules import Rule, parse_rules
-from hacore.documents.schema import RULES, DocumentError, Resource, resources_of
+from hacore.documents.schema import RULES, DocumentError, Resource, check_node, check_sid, resources_of
 from hacore.documents.validation import find_invalid_parts
 from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError
-from hacore.explain.cluster_status import ClusterStatus
 from hacore.manager.dry_run import Plan, plan
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON, Document, Snapshot
 
 if TYPE_CHECKING:

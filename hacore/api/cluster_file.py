@@ -31,12 +31,13 @@ from hacore.documents.schema import (
     Resource,
     SettingField,
     Settings,
+    check_node,
+    check_sid,
     dump,
     parse_memory,
 )
 from hacore.drivers.stores.encoding import encode_value
 from hacore.errors import HacoreError, InvalidInputError
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health")

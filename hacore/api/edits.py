@@ -49,6 +49,8 @@ from hacore.documents.schema import (
     Secret,
     Settings,
     admitted_of,
+    check_node,
+    check_sid,
     dump,
     members_of,
     resources_of,
@@ -62,7 +64,6 @@ from hacore.explain.conditions import Condition, WarningCode, find_conditions, f
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.admission import apply_admitted
 from hacore.manager.dry_run import UNSTABLE_STATES, Plan, check_stable
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON, Snapshot
 
 CHECK_TIMEOUT_S = 10.0
@@ -176,7 +177,8 @@ def apply(
     read_valid(cluster)
     edit = partial(_merge_file, cluster.directory, file, prune=prune, restart=restart)
     revision = write_configuration(cluster, edit, dry_run=dry_run, locate=locate)
-    awaited: list[goals.Goal] = [partial(goals.admitted_progress, sid) for sid in file.services]
+    written = revision.new.services
+    awaited: list[goals.Goal] = [partial(goals.admitted_progress, sid, written[sid]) for sid in file.services]
     if revision.new.settings.timing != revision.old.settings.timing:
         awaited.append(goals.timing_progress)
     return Applied(
@@ -489,8 +491,7 @@ def _check_admission(sid: str, written: Resource, snapshot: Snapshot) -> goals.P
     """Return done when the master has admitted this definition, and failed if a node has it or cannot search for it."""
     status, entry, current = status_of(snapshot), admitted_of(snapshot).get(sid), resources_of(snapshot).get(sid)
     if current is None or current.config != written.config:
-        text = f"another command has changed {sid} meanwhile; see `hacore config {sid}`, and run this one again"
-        return goals.Progress(text, done=False)
+        return goals.report_replaced_definition(sid)
     is_new = sid not in status.services  # then it is searched for like a new service, before it gets a record
     if is_new or (entry and entry.config == written.config):
         return goals.Progress("", done=True)

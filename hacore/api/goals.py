@@ -14,6 +14,7 @@ from hacore.daemons.assignments import IDLE_STATES
 from hacore.documents.node_reports import CONTAINMENT_REPORT, find_last_reason, reports_on_new_service
 from hacore.documents.schema import (
     UNREADABLE,
+    Resource,
     ServiceRecord,
     admitted_of,
     commands_of,
@@ -136,9 +137,17 @@ def timing_progress(snapshot: Snapshot) -> Progress:
     return Progress("the timing is in use", done=True)
 
 
-def admitted_progress(sid: str, snapshot: Snapshot) -> Progress:
-    """Like :func:`request_progress`, but done only when the master has admitted the configuration."""
+def report_replaced_definition(sid: str) -> Progress:
+    """Return the failure of a change whose definition another command has replaced or undone."""
+    text = f"another command has changed {sid} meanwhile; see `hacore config {sid}`, and run this one again"
+    return Progress(text, done=False)
+
+
+def admitted_progress(sid: str, written: Resource, snapshot: Snapshot) -> Progress:
+    """Like :func:`request_progress`, but done only when the master has admitted the written definition."""
     status, resource, entry = status_of(snapshot), resources_of(snapshot).get(sid), admitted_of(snapshot).get(sid)
+    if resource and resource.config != written.config:
+        return report_replaced_definition(sid)
     if resource is None or resource.state == "ignored":
         return request_progress(sid, snapshot)
     if sid in status.held_back or (entry and entry.config != resource.config):

@@ -9,13 +9,12 @@ from pathlib import Path
 from hacore.api.arguments import get_configured
 from hacore.api.store_access import connect_store, has_cluster, read
 from hacore.config.machine import load_config, state_path
-from hacore.documents.schema import Resource, resources_of
+from hacore.documents.schema import Resource, check_sid, resources_of
 from hacore.drivers.services import list_parts
 from hacore.drivers.services.registry import find_type
 from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
 from hacore.operations.driver import Config, Inspectable
-from hacore.protocol.names import check_sid
 
 
 def find_log_commands(

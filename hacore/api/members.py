@@ -13,14 +13,13 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, members_of
+from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, check_node, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.findings import Finding, refuse_failures
 from hacore.explain.operator_changes import record_command
 from hacore.manager.dry_run import check_node_can_leave
 from hacore.manager.node_lifecycle import MachineBoot, Registration
 from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.names import check_node
 from hacore.protocol.requests import Snapshot
 from hacore.runtime.joining import identify_machine, try_to_register
 

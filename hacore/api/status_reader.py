@@ -1,4 +1,4 @@
-"""Reads the status from the store, the peers and etcd's members: once, or for a program that keeps observing."""
+"""The status of a cluster, read from the store, the peers and etcd's members: once, or again and again."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 from urllib.parse import urlsplit
+
+from msgspec import Struct, to_builtins
 
 from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
 from hacore.api.store_access import describe_service, open_as_operator, read_unchecked
@@ -20,21 +22,92 @@ from hacore.api.timing import TimingReport
 from hacore.config.directory import OPERATOR_TIMEOUT_S
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend, SqliteBackend
-from hacore.documents.schema import settings_of
+from hacore.documents.schema import Command, Disarm, Refusal, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
 from hacore.explain.cluster_history import ClusterHistory, read_history
-from hacore.explain.cluster_status import ClusterStatus, build_status
-from hacore.explain.cluster_view import ClusterView, LocalPower, timing_or_default
-from hacore.explain.conditions import Condition, WarningCode
+from hacore.explain.cluster_view import (
+    ClusterView,
+    InvalidDocument,
+    LocalPower,
+    MasterStatus,
+    NodeStatus,
+    ReplicaStatus,
+    SecondCopy,
+    ServiceStatus,
+    timing_or_default,
+)
+from hacore.explain.conditions import Condition, Severity, WarningCode, find_conditions
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.durations import TimingError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.protocol.requests import Snapshot
 from hacore.runtime.lease_messages import LOOPBACK, PeerDirectory
+
+
+class ClusterStatus(Struct, frozen=True):
+    """The cluster at one revision of its store. Check ``outdated`` before you rely on a state."""
+
+    revision: int
+    local_cluster: LocalPower | None
+    """None for a local cluster that is not running."""
+    master: MasterStatus
+    nodes: dict[str, NodeStatus]
+    services: dict[str, ServiceStatus]
+    second_copies: list[SecondCopy]
+    commands: list[Command]
+    """The commands that no master has processed yet."""
+    refusals: list[Refusal]
+    disarm: Disarm | None
+    shutdown: bool
+    """Whether all services are stopped by `hacore shutdown`."""
+    infeasible_rules: dict[str, list[str]]
+    """By rule: why it is not followed."""
+    invalid: list[InvalidDocument]
+    replicas: list[ReplicaStatus] = []
+    warnings: list[Condition] = []
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether there is anything to manage. Otherwise no master is elected."""
+        return bool(self.services or self.commands or self.disarm)
+
+    @property
+    def outdated(self) -> list[Condition]:
+        """Why the states of nodes and services are only the last known ones; empty if they are current."""
+        return [warning for warning in self.warnings if warning.code.severity is Severity.OUTDATED]
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the JSON form, in which ``warnings`` has the texts and ``warning_details`` also the codes."""
+        return {
+            **to_builtins(self),
+            "outdated": [warning.text for warning in self.outdated],
+            "warnings": [warning.text for warning in self.warnings],
+            "warning_details": to_builtins(self.warnings),
+        }
+
+
+def build_status(view: ClusterView) -> ClusterStatus:
+    """Return the status, with those conditions that are warnings."""
+    return ClusterStatus(
+        revision=view.snapshot.revision,
+        local_cluster=view.local_cluster,
+        master=view.master,
+        nodes=view.nodes,
+        services=view.services,
+        second_copies=view.second_copies,
+        commands=view.commands,
+        refusals=view.manager.refusals,
+        disarm=view.manager.disarm,
+        shutdown=view.manager.shutdown,
+        infeasible_rules=dict(view.rules.infeasible),
+        invalid=view.invalid,
+        replicas=view.replicas,
+        warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
+    )
 
 
 def read_health(store: Store) -> EtcdHealth | None:

@@ -11,9 +11,8 @@ import click
 
 from hacore.api.cluster_file import make_schema
 from hacore.cli.api_calls import open_cluster, report, wait_option
-from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service
-from hacore.cli.options import cluster_file_argument, dry_run_option, json_option, restart_option
+from hacore.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.plan_commands import describe_moves, dump_plan, format_change, report_change
 from hacore.documents.redaction import MASK, is_secret, mask_document

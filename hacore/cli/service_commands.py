@@ -15,9 +15,8 @@ from msgspec import to_builtins
 
 from hacore.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
 from hacore.cli.api_calls import open_cluster, report, wait_option
-from hacore.cli.check_options import check_options
 from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
-from hacore.cli.options import dry_run_option, json_option, restart_option
+from hacore.cli.options import check_options, dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.plan_commands import report_change
 from hacore.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField

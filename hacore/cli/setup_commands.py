@@ -29,9 +29,9 @@ from hacore.cli.api_calls import open_cluster
 from hacore.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.status_commands import print_warnings
+from hacore.documents.schema import check_node
 from hacore.drivers.watchdogs.watchdog_info import WatchdogInfo
 from hacore.linux.own_process import handle_signals
-from hacore.protocol.names import check_node
 
 if TYPE_CHECKING:
     from hacore.api.setup import Setup

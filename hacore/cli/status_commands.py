@@ -14,11 +14,11 @@ from msgspec import to_builtins
 
 from hacore.api.cluster import Cluster
 from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
+from hacore.api.status_reader import ClusterStatus
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.drivers.stores import StoreError
-from hacore.explain.cluster_status import ClusterStatus
 from hacore.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.explain.conditions import format_age
 from hacore.explain.findings import Finding

@@ -23,12 +23,11 @@ from pathlib import Path
 from typing import Any
 
 from hacore.config.machine import load_config, open_store
-from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, dump, members_of, settings_of
+from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, check_node, dump, members_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
 from hacore.linux.clock import now_s
 from hacore.protocol.durations import Timing, TimingError
-from hacore.protocol.names import check_node
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
 
 OPERATOR_TIMEOUT_S = 2.0

@@ -9,9 +9,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from hacore.config.machine import CONFIG_NAME, parse_config
+from hacore.documents.schema import check_node
 from hacore.errors import RefusedError
 from hacore.linux.file_access import replace_file
-from hacore.protocol.names import check_node
 
 TEMPLATE = """\
 # Configuration of this machine. Settings that all nodes share are in the store: see `hacore settings`.

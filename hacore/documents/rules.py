@@ -31,9 +31,8 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.documents.checks import Check
-from hacore.documents.schema import RULES, DocumentError, parse
+from hacore.documents.schema import RULES, DocumentError, check_node, check_sid, parse
 from hacore.errors import InvalidInputError
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON, Document, Snapshot
 
 

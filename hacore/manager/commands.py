@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
+from hacore.documents.schema import COMMANDS, Command, Commands, check_node, check_sid, commands_of, dump, status_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import InvalidInputError
 from hacore.manager import disarm_steps
@@ -17,7 +17,6 @@ from hacore.manager.placement.filters import APART
 from hacore.manager.round_state import RoundState
 from hacore.manager.start_order import find_dependents, start_orders_of
 from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import Snapshot, Transact
 
 _STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})

@@ -10,7 +10,7 @@ cannot be set. It is never compared with another node's clock.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
@@ -35,6 +35,26 @@ def ask(request: Request[A]) -> RequestGenerator[A]:
     """Yield one request and return its answer, typed."""
     answer: A = yield request
     return answer
+
+
+Handlers: TypeAlias = dict[type[Request[Any]], Callable[[Any], Any]]
+"""The function that answers each type of request."""
+
+
+def run_requests(
+    requests: RequestGenerator[A], handlers: Handlers, record: Callable[[Request[Any], object], None] | None = None
+) -> A:
+    """Answer all requests of a generator, and return its result. ``record`` gets each request with its answer."""
+    answer: Any = None
+    while True:
+        try:
+            request = requests.send(answer)
+        except StopIteration as end:
+            result: A = end.value
+            return result
+        answer = handlers[type(request)](request)
+        if record:
+            record(request, answer)
 
 
 # ---------------------------------------------------------------------------------------------------- the store

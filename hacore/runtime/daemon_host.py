@@ -35,6 +35,7 @@ from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
     Clock,
     EmitEvent,
+    Handlers,
     PendingSignals,
     Read,
     RowFired,
@@ -43,11 +44,11 @@ from hacore.protocol.requests import (
     Transact,
     Unavailable,
     WallClock,
+    run_requests,
 )
 from hacore.reports.history_writer import HistoryWriter, IncidentKeeper
 from hacore.reports.log import Log, Notifier, StoreHealth
 from hacore.runtime.joining import NodeStore, identify_machine
-from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.supervisor import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
 from hacore.trace.recorder import Trace
 
@@ -152,7 +153,7 @@ class DaemonHost(ABC, Generic[D]):
 
     def run_round(self) -> Sleep | None:
         """Run one round; None if the daemon has ended."""
-        return run_requests(self.daemon.run_round(), self.handlers, self.trace)
+        return run_requests(self.daemon.run_round(), self.handlers, self.trace.write_request)
 
     def follow_round(self) -> None:
         """Begin the background work that is due after a round. This must not wait."""

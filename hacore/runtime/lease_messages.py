@@ -35,12 +35,12 @@ from hacore.protocol.requests import (
     AskPeers,
     CollectAgreements,
     CollectLeaseRequests,
+    Handlers,
     LeaseMessage,
     SendAgreement,
     Snapshot,
 )
 from hacore.runtime.joining import NodeStore
-from hacore.runtime.request_loop import Handlers
 
 COPY_NAME = "peers.json"
 MONITOR_DIRECTORY = "monitor"

@@ -28,13 +28,13 @@ from hacore.protocol.requests import (
     Snapshot,
     Spawn,
     StopCopy,
+    run_requests,
 )
 from hacore.reports.collectors import Collector, LoadCollector, PrerequisiteCollector, ReportPublisher
 from hacore.reports.monitoring import CheckRunner
 from hacore.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.runtime.lease_messages import LeaseClient
 from hacore.runtime.replica_keeper import ReplicaKeeper
-from hacore.runtime.request_loop import run_requests
 from hacore.runtime.service_killer import ContainmentCollector, ServiceKiller
 from hacore.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.runtime.workers import Workers
@@ -103,7 +103,7 @@ class LrmHost(DaemonHost[Lrm]):
         except Exception as problem:
             if not self.watchdog.is_open:
                 raise
-            return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace)
+            return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace.write_request)
 
     def follow_round(self) -> None:
         if self.daemon.quorate:

@@ -32,6 +32,7 @@ from hacore.protocol.requests import (
     CloseHardware,
     EmitEvent,
     FeedHardware,
+    Handlers,
     OpenHardware,
     Receive,
     Reply,
@@ -39,9 +40,9 @@ from hacore.protocol.requests import (
     RowFired,
     SaveDeadlines,
     ShortenTimeout,
+    run_requests,
 )
 from hacore.reports.log import Log
-from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.runtime.supervisor import wait_until_needed
 from hacore.trace.format import is_routine
 from hacore.trace.recorder import Trace
@@ -189,7 +190,7 @@ def _serve_clients(
     }
     systemd.notify(READY=1, STATUS="The watchdog is closed.")
     while not mux.is_finished and not (stop_signals and not mux.deadlines):
-        run_requests(mux.run_round(), handlers, trace)
+        run_requests(mux.run_round(), handlers, trace.write_request)
         systemd.feed_watchdog()
     while mux.is_finished:
         signal.pause()

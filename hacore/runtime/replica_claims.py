@@ -8,8 +8,7 @@ from typing import TypeVar
 
 from hacore.daemons import replica_runs
 from hacore.drivers.stores import Store, StoreError
-from hacore.protocol.requests import Read, RequestGenerator, RowFired, Transact, Unavailable
-from hacore.runtime.request_loop import Handlers, run_requests
+from hacore.protocol.requests import Handlers, Read, RequestGenerator, RowFired, Transact, Unavailable, run_requests
 
 A = TypeVar("A")
 
@@ -25,7 +24,7 @@ def run_on_store(requests: RequestGenerator[A], store: Store, handlers: Handlers
         except StoreError as problem:
             return Unavailable(str(problem))
 
-    return run_requests(requests, {Read: call_store, Transact: call_store, RowFired: lambda _: None, **handlers}, None)
+    return run_requests(requests, {Read: call_store, Transact: call_store, RowFired: lambda _: None, **handlers})
 
 
 def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) -> None:

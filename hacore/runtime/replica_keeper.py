@@ -18,10 +18,9 @@ from hacore.drivers.services.registry import list_replicas
 from hacore.drivers.stores import Store
 from hacore.errors import RefusedError
 from hacore.operations.driver import Part, Replicated
-from hacore.protocol.requests import EmitEvent
+from hacore.protocol.requests import EmitEvent, Handlers
 from hacore.reports.collectors import Collector, make_problem
 from hacore.runtime.replica_claims import run_on_store
-from hacore.runtime.request_loop import Handlers
 
 PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""

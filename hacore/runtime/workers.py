@@ -27,6 +27,7 @@ from hacore.protocol.requests import (
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
+    Handlers,
     Job,
     Migrate,
     Outcome,
@@ -39,10 +40,10 @@ from hacore.protocol.requests import (
     Spawn,
     Start,
     Stop,
+    run_requests,
 )
 from hacore.reports.collectors import make_problem
 from hacore.reports.monitoring import ExitWatcher, HealthChecks
-from hacore.runtime.request_loop import Handlers, run_requests
 from hacore.trace.recorder import Trace
 
 
@@ -125,9 +126,8 @@ class Workers(LocalHost):
         detection_s = 0.0
         try:
             detection_s = find_detection_s(operations.add_own_checks())  # a stop ends those checks
-            outcome = run_requests(
-                Worker(self.node, job).work(), self._handlers(job, operations), self.trace.for_job(job)
-            )
+            record = self.trace.for_job(job).write_request
+            outcome = run_requests(Worker(self.node, job).work(), self._handlers(job, operations), record)
             if outcome.code == "unknown":  # the table's outcome of a failed cleanup
                 self._problems[job.sid] = replace(self._problems[job.sid], is_cleanup=True)
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it

@@ -14,6 +14,9 @@ import pytest
 MAX_FUNCTION_LINES = 60
 """Without the docstring: about a screen."""
 
+MAX_FILES = 280
+"""Of the package hacore, with each ``__init__.py``."""
+
 WALL_CLOCK = {
     *("time.time", "time.time_ns", "time.localtime", "time.gmtime", "time.ctime", "time.CLOCK_REALTIME"),
     *("datetime.now", "datetime.utcnow", "datetime.today", "date.today"),
@@ -217,6 +220,11 @@ def find_repeated_names(sources: Mapping[Path, str]) -> list[str]:
 
 def test_names_of_modules_and_public_classes_are_used_once() -> None:
     assert find_repeated_names({path: path.read_text() for path in PRODUCT}) == []
+
+
+def test_files_stay_within_their_budget() -> None:
+    """New code belongs into the file of its subject. To make room for a new subject, join two that are one."""
+    assert len(list((ROOT / "hacore").rglob("*.py"))) <= MAX_FILES
 
 
 def test_repeated_name_is_found() -> None:

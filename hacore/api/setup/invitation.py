@@ -15,9 +15,9 @@ from hacore.config.credentials import create_credentials, has_authority, read_ad
 from hacore.config.directory import read_members
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import check_node
 from hacore.errors import InvalidInputError, OperationFailedError, RefusedError
 from hacore.linux.peer_socket import find_addresses
-from hacore.protocol.names import check_node
 
 
 class Invitation(msgspec.Struct, frozen=True):

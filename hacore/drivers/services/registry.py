@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from hacore.documents.schema import InvalidNameError, check_sid
 from hacore.drivers.plugins import PluginError, Plugins
 from hacore.operations.driver import (
     Config,
@@ -18,7 +19,6 @@ from hacore.operations.driver import (
     get_duration_s,
     split_config,
 )
-from hacore.protocol.names import InvalidNameError, check_sid
 from hacore.protocol.requests import ServiceDescription
 
 SERVICE_TYPES = Plugins("hacore.services", ServiceType, "type")  # type: ignore[type-abstract]

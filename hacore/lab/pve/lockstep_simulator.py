@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeVar
 
 from hacore.daemons.assignments import NodeDuties
@@ -83,6 +84,7 @@ from hacore.protocol.requests import (
     Transact,
     Unavailable,
     WallClock,
+    run_requests,
 )
 
 
@@ -222,14 +224,7 @@ class Hardware:
 
     def answer_requests(self, slot: DaemonSlot, requests: RequestGenerator[A]) -> A:
         """Answer all requests of a generator, and return its result."""
-        answer: Any = None
-        while True:
-            try:
-                request = requests.send(answer)
-            except StopIteration as end:
-                value: A = end.value
-                return value
-            answer = self._handlers[type(request)](slot, request)
+        return run_requests(requests, {kind: partial(handler, slot) for kind, handler in self._handlers.items()})
 
     # -------------------------------------------------------------------------------------------------- power
 

@@ -27,10 +27,11 @@ from hacore.documents.schema import (
     Settings,
     Status,
     Usage,
+    check_node,
+    check_sid,
     dump,
 )
 from hacore.lab.sim.cluster_state import DEFAULT_CAPACITY, DEFAULT_USAGE, GIB, LoadStats
-from hacore.protocol.names import check_node, check_sid
 from hacore.protocol.requests import JSON
 
 COMMAND_INTERVAL_LOOPS = 5

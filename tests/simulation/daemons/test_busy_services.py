@@ -6,8 +6,8 @@ from typing import Any, cast
 
 import pytest
 
+from hacore.api.status_reader import ClusterStatus, build_status
 from hacore.documents.schema import SETTINGS
-from hacore.explain.cluster_status import ClusterStatus, build_status
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import WarningCode
 from hacore.lab.sim.faults.fault_injection import FaultRun

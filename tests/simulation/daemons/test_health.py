@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.api.status_reader import build_status
 from hacore.documents.schema import RULES, Resource, lrm_key
 from hacore.explain.cluster_history import ClusterHistory
-from hacore.explain.cluster_status import build_status
 from hacore.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.explain.pending import explain_waiting
 from hacore.lab.sim.cluster_state import MEMBERS

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from hacore.api.cluster import Planner
+from hacore.api.status_reader import ClusterStatus, build_status
 from hacore.documents.node_reports import CHECKS_REPORT
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_status import ClusterStatus, build_status
 from hacore.explain.cluster_view import ClusterView
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from hacore.api.status_reader import build_status
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_status import build_status
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import WarningCode
 from hacore.lab.sim.node_state import SimProcess

@@ -25,8 +25,8 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
+from hacore.api.status_reader import ClusterStatus
 from hacore.drivers.stores import StoreError
-from hacore.explain.cluster_status import ClusterStatus
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import EtcdMember, needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces

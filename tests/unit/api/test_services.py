@@ -120,6 +120,15 @@ def test_wait_fails_when_the_service_is_removed(api: Cluster) -> None:
         addition.wait(60)
 
 
+def test_wait_for_a_file_fails_when_its_definition_is_replaced(api: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "cluster.toml"
+    file.write_text(f'[services."{WEB}"]\nconfig.command = "exec ./from-the-file"\n')
+    applied = api.apply(file)
+    api.change(WEB, command="exec ./other", check=False)
+    with pytest.raises(OperationFailedError, match="another command has changed"):
+        applied.wait(0)
+
+
 def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) -> None:
     steps: list[str] = []
     with populated_cluster.run_master(), Cluster.open(populated_cluster.directory, on_progress=steps.append) as api:

@@ -12,12 +12,12 @@ from hacore import Cluster
 from hacore.api import doctor, metrics, status_reader, store_checks
 from hacore.api.control import Operation
 from hacore.api.goals import request_progress
+from hacore.api.status_reader import build_status
 from hacore.config.store_backends import CorosyncError, SqliteBackend
 from hacore.documents.checks import UNMONITORED
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.drivers.stores.etcd_admin import EtcdHealth, EtcdMemberHealth
 from hacore.explain.cluster_history import ClusterHistory
-from hacore.explain.cluster_status import build_status
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
 from hacore.explain.pending import explain_waiting

@@ -13,6 +13,7 @@ from hacore.documents.schema import (
     Command,
     Commands,
     Disarm,
+    InvalidNameError,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -24,7 +25,6 @@ from hacore.documents.schema import (
 from hacore.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
 from hacore.manager.dry_run import with_documents
 from hacore.manager.round_state import MAX_REFUSALS
-from hacore.protocol.names import InvalidNameError
 from hacore.protocol.requests import Document, Snapshot
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,

@@ -22,6 +22,7 @@ from hacore.documents.schema import (
     Disarm,
     DocumentError,
     DynamicStats,
+    InvalidNameError,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -29,11 +30,12 @@ from hacore.documents.schema import (
     StaticStats,
     Status,
     Usage,
+    check_node,
+    check_sid,
     dump,
     lrm_key,
 )
 from hacore.documents.validation import leave_out_invalid
-from hacore.protocol.names import InvalidNameError, check_node, check_sid
 from hacore.protocol.requests import Document, Snapshot
 
 EMPTY = Snapshot({}, 0)
