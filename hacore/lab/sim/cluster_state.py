@@ -8,8 +8,8 @@ The digits in the id of a service of type ``fa`` determine how it fails. After t
 4. unused
 5. the number of the only node on which starts and moves fail (0: all nodes)
 
-A service of type ``group`` has the members :data:`MEMBERS`. It runs on a node while any member does, so a group with a
-single owner has no member on a second node.
+A service of type ``group`` has the parts :data:`GROUP_PARTS`. It runs on a node while any part does, so a group with
+a single owner has no part on a second node.
 """
 
 from __future__ import annotations
@@ -51,18 +51,18 @@ class MemoryStore:
             self.documents[key] = Document({**self[key].value, "owner": ""}, revision)
 
 
-MEMBERS = ("ocf:address", "ocf:disk", "unit:server")
-"""The members of each group, in start order."""
+GROUP_PARTS = ("ocf:address", "ocf:disk", "unit:server")
+"""The parts of each group, in start order."""
 
 
 def list_parts(sid: str) -> tuple[str, ...]:
-    """Return the members of a group, or else the service itself."""
-    return MEMBERS if sid.startswith("group:") else (sid,)
+    """Return the parts of a group, or else the service itself."""
+    return GROUP_PARTS if sid.startswith("group:") else (sid,)
 
 
-def name_part(sid: str, member: str) -> str:
-    """Return a name for a member that is unique among all groups; for any other service, its id."""
-    return sid if member == sid else member_key(sid, member)
+def name_part(sid: str, part: str) -> str:
+    """Return a name for a part that is unique among all groups; for any other service, its id."""
+    return sid if part == sid else member_key(sid, part)
 
 
 def failure_digit(sid: str, position: int) -> int:
@@ -108,13 +108,13 @@ class Services:
     started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
     """By node: the start records of its services."""
     started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
-    """By node: the start records of members, each with its group."""
-    down_members: dict[tuple[str, str], set[str]] = field(default_factory=dict)
-    """By node and running service: the members that do not run."""
+    """By node: the start records of parts, each with its group."""
+    down_parts: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    """By node and running service: the parts that do not run."""
     empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose ``unit`` is still active after the crash of its instance."""
     hung: set[tuple[str, str]] = field(default_factory=set)
-    """Nodes, each with a service or member that runs there but does not answer, until it is stopped."""
+    """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
     never_healthy: set[tuple[str, str]] = field(default_factory=set)
     """The same, but also after a restart."""
     failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -123,60 +123,60 @@ class Services:
     def is_running(self, node: str, sid: str) -> bool:
         return sid in self.running[node]
 
-    def running_members(self, node: str, sid: str) -> list[str]:
-        """Return the members that run on the node, in start order."""
-        down = self.down_members.get((node, sid), ())
-        return [member for member in list_parts(sid) if member not in down] if self.is_running(node, sid) else []
+    def running_parts(self, node: str, sid: str) -> list[str]:
+        """Return the parts that run on the node, in start order."""
+        down = self.down_parts.get((node, sid), ())
+        return [part for part in list_parts(sid) if part not in down] if self.is_running(node, sid) else []
 
-    def answers(self, node: str, sid: str, member: str = "") -> bool:
-        """Whether a health check of the service, or of one member, passes."""
-        running, silent = self.running_members(node, sid), self.hung | self.never_healthy
-        parts = [member] if member else list_parts(sid)
+    def answers(self, node: str, sid: str, part: str = "") -> bool:
+        """Whether a health check of the service, or of one part, passes."""
+        running, silent = self.running_parts(node, sid), self.hung | self.never_healthy
+        parts = [part] if part else list_parts(sid)
         return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
 
-    def _set_running_members(self, node: str, sid: str, members: Collection[str]) -> None:
-        self.hung -= {(node, name_part(sid, part)) for part in list_parts(sid) if part not in members}
-        if members:
+    def _set_running_parts(self, node: str, sid: str, parts: Collection[str]) -> None:
+        self.hung -= {(node, name_part(sid, part)) for part in list_parts(sid) if part not in parts}
+        if parts:
             self.running[node].add(sid)
-            self.down_members[node, sid] = {*list_parts(sid)}.difference(members)
+            self.down_parts[node, sid] = {*list_parts(sid)}.difference(parts)
         else:
             self.running[node].discard(sid)
-            self.down_members.pop((node, sid), None)
+            self.down_parts.pop((node, sid), None)
 
-    def crash(self, node: str, sid: str, member: str) -> None:
-        """End one member without a stop."""
-        if member.startswith("unit:") and member in self.running_members(node, sid):
+    def crash(self, node: str, sid: str, part: str) -> None:
+        """End one part without a stop."""
+        if part.startswith("unit:") and part in self.running_parts(node, sid):
             self.empty_wrappers[node].add(sid)
-        self._end(node, sid, member)
+        self._end(node, sid, part)
 
-    def _end(self, node: str, sid: str, member: str) -> None:
-        self._set_running_members(node, sid, {*self.running_members(node, sid)} - {member})
+    def _end(self, node: str, sid: str, part: str) -> None:
+        self._set_running_parts(node, sid, {*self.running_parts(node, sid)} - {part})
 
-    def start(self, node: str, sid: str, member: str) -> None:
-        """Start a service or one of its members. The start of a group that fails does so at its last member."""
-        is_last = member == list_parts(sid)[-1]
+    def start(self, node: str, sid: str, part: str) -> None:
+        """Start a service or one of its parts. The start of a group that fails does so at its last part."""
+        is_last = part == list_parts(sid)[-1]
         if not (is_last and (sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
-            self._set_running_members(node, sid, {*self.running_members(node, sid), member})
+            self._set_running_parts(node, sid, {*self.running_parts(node, sid), part})
 
-    def stop(self, node: str, sid: str, member: str) -> None:
-        """Stop a service or one of its members. A group that is stuck keeps the member that is the last to stop."""
+    def stop(self, node: str, sid: str, part: str) -> None:
+        """Stop a service or one of its parts. A group that is stuck keeps the part that is the last to stop."""
         is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
-        if not (is_stuck and self.running_members(node, sid)[:1] == [member]):
-            self._end(node, sid, member)
-            if member.startswith("unit:"):
+        if not (is_stuck and self.running_parts(node, sid)[:1] == [part]):
+            self._end(node, sid, part)
+            if part.startswith("unit:"):
                 self.empty_wrappers[node].discard(sid)
 
     def move(self, node: str, sid: str) -> bool:
         """Move a service away from the node. Returns whether it succeeded."""
         if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
             return False
-        self._set_running_members(node, sid, ())
+        self._set_running_parts(node, sid, ())
         return True
 
     def end_all(self, node: str) -> None:
         """End the services of a node that loses its power, and forget their starts."""
         for sid in self.running[node].copy():
-            self._set_running_members(node, sid, ())
+            self._set_running_parts(node, sid, ())
         self.started[node].clear()
         self.started_parts[node].clear()
         self.empty_wrappers[node].clear()

@@ -183,7 +183,7 @@ class Operator:
             sid in records
             and records[sid]["state"] == "started"
             and self.find_nodes(sid) == [records[sid]["node"]]
-            and not self.cluster.services.down_members.get((records[sid]["node"], sid))
+            and not self.cluster.services.down_parts.get((records[sid]["node"], sid))
             and self.cluster.services.answers(records[sid]["node"], sid)
             for sid in sids
         )

@@ -55,7 +55,7 @@ class ServiceAtStart(ServiceConfig, forbid_unknown_fields=True, omit_defaults=Tr
     """The configuration of a service. Two fields follow the format of Proxmox VE HA."""
 
     state: str = "disabled"
-    failback: int = 1  # type: ignore[assignment]
+    failback: int = 1  # type: ignore[assignment] # scenario files have 0 or 1
 
 
 class ServiceLoad(msgspec.Struct, omit_defaults=True):

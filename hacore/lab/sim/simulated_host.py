@@ -276,7 +276,7 @@ _CRASHED_UNITS = {**_RUNNING_UNITS, _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], 
 
 def _find_service(sid: str, config: Config) -> str:
     """Return the group of a part, or else the service itself. All groups have parts with the same ids."""
-    return str(config.get("member_of", sid))
+    return str(config.get("part_of", sid))
 
 
 def _report_remains(remains: Iterable[SideEffect]) -> Observations:
@@ -331,7 +331,7 @@ class SimulatedDriver(Lockable, Migratable):
         return self._observe_processes(service, sid)
 
     def _observe_processes(self, service: str, part: str) -> Observations:
-        is_running = part in self._services.running_members(self.node, service)
+        is_running = part in self._services.running_parts(self.node, service)
         if not part.startswith("unit:"):
             return _RUNS if is_running else _HAS_ENDED
         has_crashed = service in self._services.empty_wrappers[self.node]
@@ -460,7 +460,7 @@ class SimulatedHost(ServiceHost):
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         if (parts := list_parts(sid)) == (sid,):
             return [Part(sid, config)]
-        return [Part(part, {"member_of": sid}) for part in parts]
+        return [Part(part, {"part_of": sid}) for part in parts]
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
         return self._driver.list_exclusive_uses(sid, config)

@@ -56,7 +56,7 @@ def state_fingerprint(sim: Simulator) -> Any:
     nodes = [
         (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
     ]
-    faults = sim.services.down_members.copy(), sim.services.check_outcomes.copy()
+    faults = sim.services.down_parts.copy(), sim.services.check_outcomes.copy()
     mirrors = [mirror.report(each) for mirror in sim.replicas.mirrors.values() for each in mirror.replicas.values()]
     is_resyncing = any(report.link == "resyncing" for report in mirrors)
     return documents, nodes, faults, mirrors, sim.now if is_resyncing or _awaits_failed_check(sim) else 0.0

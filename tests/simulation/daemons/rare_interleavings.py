@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.cluster_state import MEMBERS
+from hacore.lab.sim.cluster_state import GROUP_PARTS
 from hacore.lab.sim.node_state import Deferral, SimProcess
 from hacore.lab.sim.simulated_host import SimulatedDriver
 from hacore.lab.sim.state_checker import InvariantChecker
@@ -373,7 +373,7 @@ def stop_a_repairable_group(**options: Any) -> None:
     cluster = CheckedCluster("group:1", **options)
     cluster.operator.request("group:1", "stopped")
     cluster.wait_for_state("group:1", "request_stop")
-    cluster.sim.services.crash("n1", "group:1", MEMBERS[-1])
+    cluster.sim.services.crash("n1", "group:1", GROUP_PARTS[-1])
     cluster.wait_for_state("group:1", "stopped")
 
 

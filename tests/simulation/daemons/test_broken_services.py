@@ -6,7 +6,7 @@ import pytest
 
 from hacore.documents.schema import SETTINGS, lrm_key, member_key
 from hacore.evidence import side_effects
-from hacore.lab.sim.cluster_state import MEMBERS
+from hacore.lab.sim.cluster_state import GROUP_PARTS
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
@@ -22,17 +22,17 @@ GROUP = "group:1"
 
 
 def list_running(cluster: SimulatedCluster) -> tuple[str, ...]:
-    return tuple(cluster.sim.services.running_members("n1", GROUP))
+    return tuple(cluster.sim.services.running_parts("n1", GROUP))
 
 
-@pytest.mark.parametrize("position", range(len(MEMBERS)))
+@pytest.mark.parametrize("position", range(len(GROUP_PARTS)))
 def test_members_before_a_failed_one_keep_running(position: int) -> None:
     cluster = SimulatedCluster(GROUP)
     cluster.sim.run(5)
-    cluster.sim.services.crash("n1", GROUP, MEMBERS[position])
-    cluster.assert_never(20, lambda: list_running(cluster)[:position] != MEMBERS[:position])
-    assert list_running(cluster) == MEMBERS
-    assert cluster.sim.store[lrm_key("n1")].value["exits"] == {GROUP: 1, member_key(GROUP, MEMBERS[position]): 1}
+    cluster.sim.services.crash("n1", GROUP, GROUP_PARTS[position])
+    cluster.assert_never(20, lambda: list_running(cluster)[:position] != GROUP_PARTS[:position])
+    assert list_running(cluster) == GROUP_PARTS
+    assert cluster.sim.store[lrm_key("n1")].value["exits"] == {GROUP: 1, member_key(GROUP, GROUP_PARTS[position]): 1}
 
 
 def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
@@ -60,9 +60,9 @@ def test_group_stays_while_one_member_cannot_be_stopped() -> None:
     services = cluster.sim.services
     services.stuck.add(GROUP)
     services.failing.add(GROUP)
-    services.crash("n1", GROUP, MEMBERS[-1])
+    services.crash("n1", GROUP, GROUP_PARTS[-1])
     cluster.assert_never(60, lambda: cluster.operator.find_nodes(GROUP) != ["n1"])
-    assert list_running(cluster) == MEMBERS[:1]
+    assert list_running(cluster) == GROUP_PARTS[:1]
     services.stuck.clear()
     services.failing.clear()
     cluster.wait_until(cluster.sim.timing.max_start_pause_s + 10, lambda: cluster.operator.is_running(GROUP))

@@ -10,7 +10,7 @@ from hacore.documents.schema import RULES, Resource, lrm_key
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.explain.pending import explain_waiting
-from hacore.lab.sim.cluster_state import MEMBERS
+from hacore.lab.sim.cluster_state import GROUP_PARTS
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.trace_writer import record_in_memory
@@ -150,15 +150,15 @@ class TracedCluster(Cluster):
 
 def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_killed_lrm() -> None:
     cluster = TracedCluster(GROUP, timing=Timing(crash_limit=2))
-    cluster.change(GROUP, config={"members": [*MEMBERS]}, member_health={"disk": PATIENT_CHECK})
+    cluster.change(GROUP, config={"members": [*GROUP_PARTS]}, member_health={"disk": PATIENT_CHECK})
     cluster.wait_for_health(GROUP, "healthy")
-    cluster.sim.services.started["n1"][GROUP] = {"members": [*MEMBERS]}  # a changed group restarts as a whole
+    cluster.sim.services.started["n1"][GROUP] = {"members": [*GROUP_PARTS]}  # a changed group restarts as a whole
     cluster.sim.services.never_healthy.add(("n1", f"{GROUP}/ocf:disk"))
     cluster.wait_for_health(GROUP, "starting")
     states = [(member.state, member.health) for member in cluster.show(GROUP).members]
     assert states == [("running", None), ("running", "starting"), ("waiting", None)]
     cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
-    cluster.assert_never(6, lambda: "unit:server" in cluster.sim.services.running_members("n1", GROUP))
+    cluster.assert_never(6, lambda: "unit:server" in cluster.sim.services.running_parts("n1", GROUP))
     cluster.sim.services.never_healthy.clear()
     cluster.wait_until(10, lambda: cluster.operator.is_running(GROUP))
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
@@ -180,7 +180,7 @@ def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
     cluster.operator.configure(GROUP, Resource("n2", member_health={"disk": PATIENT_CHECK}))
     cluster.wait_for_health(GROUP, "starting")
     cluster.change(GROUP, member_health={})
-    cluster.wait_until(10, lambda: "unit:server" in cluster.sim.services.running_members("n2", GROUP))
+    cluster.wait_until(10, lambda: "unit:server" in cluster.sim.services.running_parts("n2", GROUP))
     assert cluster.list_events("member_failed") == []
 
 

@@ -8,7 +8,7 @@ from importlib import import_module
 from types import CodeType
 
 from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.cluster_state import MEMBERS
+from hacore.lab.sim.cluster_state import GROUP_PARTS
 from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.operations.jobs import JobOperations
@@ -52,7 +52,7 @@ def run_each_operation() -> None:
         sim.run(sim.timing.search_s + sim.timing.monitor_s)
 
     operator.configure("ct:4", Resource("n1", health=QUICK_CHECK))
-    services.crash("n1", "group:1", MEMBERS[-1])
+    services.crash("n1", "group:1", GROUP_PARTS[-1])
     sim.nodes["n1"].copies.add("guest:3")
     operator.give_command("migrate vm:2 n3")
     settle()

@@ -237,31 +237,31 @@ class FaultActions:
         return self._disturb_service((affected, description))
 
     def _crash_service(self) -> str:
-        """Let a running service, or a member of a group, exit by itself."""
+        """Let a running service, or a part of a group, exit by itself."""
         node = self.sim.nodes[self._pick_node()]
         if not node.running:
             return ""
         sid = self.rng.choice(sorted(node.running))
-        member = self.rng.choice(self.sim.services.running_members(node.name, sid))
-        self.sim.services.crash(node.name, sid, member)
-        victim = sid if member == sid else f"{member} of {sid}"
+        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
+        self.sim.services.crash(node.name, sid, part)
+        victim = sid if part == sid else f"{part} of {sid}"
         return f"{victim} crashes on {node.name}"
 
     def _stop_answering(self) -> str:
-        """Let a running service, or a member of a group, hang until it is stopped. It gets a health check, too."""
+        """Let a running service, or a part of a group, hang until it is stopped. It gets a health check, too."""
         node = self.sim.nodes[self._pick_node()]
         if not (sids := sorted(node.running & self.operator.resources.keys())):
             return ""
         sid = self.rng.choice(sids)
-        member = self.rng.choice(self.sim.services.running_members(node.name, sid))
+        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
         resource = self.operator.resources[sid]
-        if member == sid:
+        if part == sid:
             resource.health = QUICK_CHECK
         else:
-            resource.member_health = {**resource.member_health, member.partition(":")[2]: QUICK_CHECK}
+            resource.member_health = {**resource.member_health, part.partition(":")[2]: QUICK_CHECK}
         self.operator.configure(sid, resource)
-        self.sim.services.hung.add((node.name, name_part(sid, member)))
-        return f"{name_part(sid, member)} stops answering on {node.name}"
+        self.sim.services.hung.add((node.name, name_part(sid, part)))
+        return f"{name_part(sid, part)} stops answering on {node.name}"
 
     def _start_copy(self) -> str:
         """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
