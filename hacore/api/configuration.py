@@ -286,7 +286,7 @@ def revise(snapshot: Snapshot, edit: Edit, locate: Locator = _without_place) -> 
     old = Configuration.from_snapshot(snapshot)
     revision = Revision(snapshot, old, place(snapshot, edit(snapshot, old)))
     check_consistency(revision, locate)
-    _check_rules_are_followed(revision, locate)
+    check_rules_are_followed(revision, locate)
     return revision
 
 
@@ -316,7 +316,7 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
         check_change(snapshot, revision.result, describe_service)
 
 
-def _check_rules_are_followed(revision: Revision, locate: Locator) -> None:
+def check_rules_are_followed(revision: Revision, locate: Locator = _without_place) -> None:
     """Raise RefusedError if the master would ignore a new rule, or an existing one because of a new rule."""
     new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
     if not new_rules:

@@ -13,7 +13,7 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Settings, check_node, members_of
+from hacore.documents.schema import MEMBERS, RESOURCES, RULES, STATUS, Settings, check_node, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.findings import Finding, refuse_failures
 from hacore.explain.operator_changes import record_command
@@ -80,14 +80,15 @@ def add_member(cluster: StoreConnection, node: str) -> Membership:
 
 
 def remove_member(cluster: StoreConnection, node: str) -> Membership:
-    """Remove a node. Raises RefusedError while services may run on it."""
+    """Remove a node. Raises RefusedError while services may run on it, or if that would switch off a rule."""
 
     def change(snapshot: Snapshot) -> list[str]:
         require_member(snapshot, node)
         check_node_can_leave(snapshot, node)
         return [member for member in members_of(snapshot) if member != node]
 
-    return Membership(update(cluster.store, MEMBERS, change, depends_on=(RESOURCES, STATUS, agent_lock_key(node))))
+    depends_on = (RESOURCES, RULES, STATUS, agent_lock_key(node))
+    return Membership(update(cluster.store, MEMBERS, change, depends_on))
 
 
 def check_member(cluster: StoreConnection, node: str) -> None:

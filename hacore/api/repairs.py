@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.api.arguments import check_arguments, require_member
+from hacore.api.configuration import Configuration, Revision, check_rules_are_followed
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.documents.redaction import mask_document, refuse_masks
-from hacore.documents.schema import NOT_RUNNING_STATES, STATUS, status_of
+from hacore.documents.rules import rules_of
+from hacore.documents.schema import NOT_RUNNING_STATES, RULES, STATUS, status_of
 from hacore.documents.validation import DocumentFilter, type_of
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
@@ -72,6 +74,9 @@ class Documents:
         if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
             before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
             check_change(before, after, describe_service)
+            if key == RULES:
+                old = Configuration.from_snapshot(before)
+                check_rules_are_followed(Revision(before, old, old._replace(rules=rules_of(after))))
         answer = commit_change(self._store, seen, {key: new})
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(

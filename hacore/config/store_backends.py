@@ -263,4 +263,4 @@ def _read_password(path: Path) -> str:
         raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
 
 
-STORE_ENGINES = Plugins("hacore.stores", StoreBackend, "engine")  # type: ignore[type-abstract]
+STORE_ENGINES = Plugins("hacore.stores", StoreBackend, "engine")  # type: ignore[type-abstract] # a base

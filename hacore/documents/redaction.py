@@ -72,7 +72,7 @@ def hide_request(request: R) -> R:
         return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
     values = {field.name: getattr(request, field.name) for field in fields(request)}  # type: ignore[arg-type] # all are dataclasses
     hidden = {name: hide(item) if name == "config" else _hide_jobs(item) for name, item in values.items()}
-    return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var]
+    return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var] # requests are dataclasses
 
 
 def _hide_jobs(value: object) -> object:

@@ -660,7 +660,7 @@ class DocumentCache:
         """
         cached_raw, cached = self._entries.get(key, ({}, {}))
         changed = {name: entry for name, entry in raw.items() if name not in cached or entry != cached_raw[name]}
-        decoded = {**cached, **msgspec.convert(changed, dict[str, kind])}  # type: ignore[valid-type]
+        decoded = {**cached, **msgspec.convert(changed, dict[str, kind])}  # type: ignore[valid-type] # made at run time
         current = {name: decoded[name] for name in raw}
         self._entries[key] = raw, current
         return dict(current)

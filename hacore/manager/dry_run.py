@@ -470,7 +470,7 @@ def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
 
 
 def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
-    """Raise RefusedError while the node has services, or hacore runs there."""
+    """Raise RefusedError while the node has services, hacore runs there, or a rule needs the node."""
     status = status_of(snapshot)
     records, state = status.services, status.nodes.get(node)
     here = {sid for sid, resource in resources_of(snapshot).items() if resource.node == node}
@@ -484,3 +484,11 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
+    rules, members = rules_of(snapshot), members_of(snapshot)
+    ignored_before = compile_rules(rules, members).infeasible
+    ignored = compile_rules(rules, {*members} - {node}).infeasible
+    for id_ in sorted(ignored.keys() - ignored_before.keys()):
+        raise RefusedError(
+            f"the removal of {node} would switch off rule {id_}, because {ignored[id_][0]}; add another node first, or "
+            f"run `hacore rules remove {id_}`"
+        )

@@ -21,7 +21,7 @@ from hacore.operations.driver import (
 )
 from hacore.protocol.requests import ServiceDescription
 
-SERVICE_TYPES = Plugins("hacore.services", ServiceType, "type")  # type: ignore[type-abstract]
+SERVICE_TYPES = Plugins("hacore.services", ServiceType, "type")  # type: ignore[type-abstract] # a base
 
 
 def find_type(sid: str) -> type[ServiceType]:

@@ -98,6 +98,14 @@ def test_repair_that_makes_it_worse_is_refused(cluster: FakeCluster) -> None:
     assert json.loads(cluster.run_ok("document", "show", RESOURCES, "proc:a")) == resource("node1")
 
 
+def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeCluster) -> None:
+    rules = {"first": RULE, "second": RULE}
+    cluster.put(RULES, rules)
+    refused = cluster.run_refused("document", "set", RULES, "second", "affinity", "positive")
+    assert refused.startswith("rule second would switch off rule first")
+    assert cluster.value(RULES) == rules
+
+
 @pytest.mark.parametrize(
     ("words", "option"),
     [

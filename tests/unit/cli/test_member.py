@@ -46,3 +46,11 @@ def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: st
     record = {"state": state, "node": "node1", "request_id": "1"}
     cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
     assert cluster.run_refused("member", "remove", "node1").endswith(f"run `hacore {advice}`")
+
+
+def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
+    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart")
+    assert "would switch off rule spread" in cluster.run_refused("member", "remove", "node3")
+    assert cluster.value(MEMBERS) == NODES
+    cluster.run_ok("member", "add", "node4")
+    cluster.run_ok("member", "remove", "node3")
