@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long mutants faults test lint types tests test-system test-long coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long mutants faults test lint types tests test-thorough test-system test-long coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -44,9 +44,12 @@ lint: setup ## Check style, formatting and imports; count the lines that are not
 types: setup ## Check types
 	@$(BIN)/mypy --num-workers 2
 
-tests: setup ## Run the tests that wait for no real time, and one real failover
-	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed"
+tests: setup ## Run the quick tests, and one real failover
+	@$(PYTEST) -n 2 --ignore tests/system -m "not thorough and not slow and not timed"
 	@$(PYTEST) tests/test_failover.py
+
+test-thorough: setup ## Run the simulations and model checks that take seconds each
+	@$(PYTEST) -n 2 --ignore tests/system -m "thorough and not slow"
 
 test-system: setup ## Test real processes, stores, agents and clusters; tests with real deadlines run alone
 	@$(PYTEST) -n 4 tests/system -m "not slow and not vm and not timed"
@@ -56,7 +59,7 @@ test-long: setup ## Run the tests that take minutes, and random tests with new e
 	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
 	$(PYTEST) -n 3 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600 && exit $$timed
 
-coverage: setup ## Measure which lines and branches the quick tests run: build/coverage/
+coverage: setup ## Measure which lines and branches the quick and thorough tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
 
 test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on machines of namespaces
@@ -127,5 +130,5 @@ constraints: ## Pin the versions of a fresh development install
 .venv/run-stamp: EXTRAS := check,diagrams
 .venv/stamp .venv/run-stamp: pyproject.toml constraints.txt
 	@python=$$(tools/need.sh) && echo "Setting up .venv with $$("$$python" --version) ..." && \
-	"$$python" -m venv .venv && $(BIN)/pip install $(PIP_QUIETLY) -e '.[$(EXTRAS)]' -c constraints.txt && \
+	"$$python" -m venv .venv && $(BIN)/pip install $(PIP_QUIETLY) --no-compile -e '.[$(EXTRAS)]' -c constraints.txt && \
 	touch $@ .venv/run-stamp

@@ -49,7 +49,7 @@ jobs:
       - run: make setup PYTHON="$CONDA_PREFIX/bin/python"
         shell: bash -el {0}
       - run: .venv/bin/hacore local demo
-      - run: make test
+      - run: make test test-thorough
 
   coverage:
     runs-on: ubuntu-latest

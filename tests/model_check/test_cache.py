@@ -125,6 +125,7 @@ def find_missing(prover: Prover) -> set[tuple[int, str]]:
     return {(number, name) for name, steps in KnownProofs(prover, ResultCache()).missing.items() for number in steps}
 
 
+@pytest.mark.thorough
 def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() -> None:
     prover = make_prover([ROW])
     model, invariants, proof = prover.model, prover.invariants, prove(prover)
@@ -148,6 +149,7 @@ def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() 
     assert len(find_missing(Prover(model, invariants))) == len(proof)
 
 
+@pytest.mark.thorough
 def test_obligation_that_is_not_proved_stays_missing() -> None:
     prover = make_prover([ROW])
     proof = [Obligation(number, "", "", name, ProofVerdict.PROVED, 0.0) for number, name in find_missing(prover)]

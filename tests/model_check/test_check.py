@@ -64,6 +64,7 @@ BROKEN_TABLES = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", BROKEN_TABLES)
 def test_broken_table_is_found_with_a_counterexample(name: str) -> None:
     config_name, tables, property_name = BROKEN_TABLES[name]
@@ -82,6 +83,7 @@ def test_every_property_that_tables_can_break_has_a_consequence() -> None:
     assert PROPERTY_SENTENCES.keys() - CONSEQUENCES.keys() == {prop.name for prop in PMXCFS_PROPERTIES}
 
 
+@pytest.mark.thorough
 def test_too_short_lock_timeout_is_found() -> None:
     check = explore_config(replace(CONFIGS_BY_NAME["failover"], lock=1), TABLES)
     assert check.verdict is Verdict.SAFETY
@@ -93,6 +95,7 @@ def test_unfinished_exploration_is_reported() -> None:
     assert "stopped at" in check.problem
 
 
+@pytest.mark.thorough
 def test_every_invariant_is_stated_once() -> None:
     state, dims = build_model().state(), Dimensions.of(PROOF_CONFIG)
     assert len({prop.name for prop in INVARIANTS}) == len(INVARIANTS)

@@ -91,6 +91,7 @@ def check(model: Model, engine: str, word: int, deadlock: bool) -> None:
         assert len(steps) == exploration.depth - 1
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("word", [3, 64])
 @pytest.mark.parametrize("deadlock", [False, True])
 @settings(max_examples=40)
@@ -99,6 +100,7 @@ def test_numpy_agrees_with_plain_python(model: Model, word: int, deadlock: bool)
     check(model, "numpy", word, deadlock)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("word", "deadlock"), [(3, True), (64, False)])
 @settings(max_examples=6, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
@@ -127,6 +129,7 @@ def unsound() -> GroundModel:
     return GroundModel(UNSOUND.model)
 
 
+@pytest.mark.thorough
 @ENGINES
 @pytest.mark.parametrize("threads", [1, 3])
 def test_number_of_states_of_a_cluster(engine: str, threads: int, sound: GroundModel) -> None:
@@ -204,6 +207,7 @@ def test_only_selected_invariants_are_checked(engine: str, unsound: GroundModel)
         explore(unsound, engine=engine, invariants=["nonsense"])
 
 
+@pytest.mark.thorough
 @ENGINES
 def test_limit_stops_the_search_after_a_level(engine: str, sound: GroundModel) -> None:
     whole = explore(sound, start=initial_states(SOUND, sound), engine="numpy")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import chain, combinations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -201,6 +202,7 @@ def nearest_fair_run(moves: set[Edge], goal: str, given: str, fairness: list[tup
         steps += 1
 
 
+@pytest.mark.thorough
 @settings(max_examples=400)
 @given(edges(), fairnesses(), st.sets(st.sampled_from(PLACES)), st.sets(st.sampled_from(PLACES)))
 def test_result_agrees_with_brute_force(

@@ -59,6 +59,7 @@ def reachable_raw_states(raw: UnrolledModel) -> set[tuple[int, ...]]:
     return known
 
 
+@pytest.mark.thorough
 @settings(max_examples=100)
 @given(model_strategy())
 def test_codes_leave_nothing_out(model: Model) -> None:

@@ -52,6 +52,7 @@ def test_tables_have_no_findings(name: str) -> None:
     assert lint([TABLES[name]]) == []
 
 
+@pytest.mark.thorough
 def test_declared_names_are_used_and_have_one_meaning() -> None:
     assert [finding for finding in lint(TABLES.values(), declared_names()) if finding.table == ""] == []
 
@@ -237,6 +238,7 @@ def test_truth_tables_agree_about_the_tables(name: str) -> None:
     assert_agreement(TABLES[name])
 
 
+@pytest.mark.thorough
 @given(tables())
 def test_truth_tables_agree_about_any_table(checked: Table) -> None:
     truth = fact_columns(FACTS)
@@ -264,5 +266,6 @@ def test_too_many_facts_are_refused() -> None:
         analyse_table(table(("off", many, "gone")))
 
 
+@pytest.mark.thorough
 def test_pve_tables_have_no_findings() -> None:
     assert not lint(PVE_TABLES.values(), ())

@@ -48,6 +48,7 @@ def change_rows(rows: RowReplacements) -> Mapping[str, Table]:
 # ---------------------------------------------------------------------------------------------------------- liveness
 
 
+@pytest.mark.thorough
 def test_fulfilled_property_passes() -> None:
     check = check_liveness(FROZEN_IS_THAWED, TABLES)
     assert (check.verdict, check.problem, check.violations) == (Verdict.PASSED, "", ())
@@ -64,6 +65,7 @@ def test_property_whose_precondition_never_holds_fails_the_check() -> None:
     assert (check.verdict, check.problem) == (Verdict.BROKEN, "its precondition never holds")
 
 
+@pytest.mark.thorough
 def test_liveness_violation_is_reported_with_its_cycle() -> None:
     check = check_liveness(*MISSING_BY_NAME["no thaw"].remove())
     assert check.verdict is Verdict.LIVENESS
@@ -91,6 +93,7 @@ def is_cycle(check: Check) -> bool:
     return now == first
 
 
+@pytest.mark.thorough
 def test_stuck_crm_violates_master_emerges() -> None:
     check = check_assumption_needed(MISSING_BY_NAME["one CRM is stuck"])
     assert (check.verdict, check.figures["breaks"]) == (Verdict.PASSED, "MasterEmerges")
@@ -121,6 +124,7 @@ def test_levels_are_nested_and_names_are_unique() -> None:
     assert len({prop.name for prop in DEFAULT_PROPERTIES}) == len(DEFAULT_PROPERTIES)
 
 
+@pytest.mark.thorough
 def test_liveness_never_relies_on_faults_or_operators() -> None:
     for prop in (MASTER_EMERGES, ARMED_IS_THAWED):
         ground = GroundModel(build_cluster_model(prop.config, TABLES))
@@ -139,6 +143,7 @@ COMMAND_ROWS = ("armed.request", "deferred.arm", "disarming.arm", "disarmed.arm"
 # --------------------------------------------------------------------------------------------------- NoNeedlessReset
 
 
+@pytest.mark.thorough
 def test_connected_nodes_are_not_reset() -> None:
     check = explore_config(STEADY, TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")

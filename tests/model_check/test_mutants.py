@@ -48,6 +48,7 @@ def test_every_part_of_a_guard_is_dropped_and_negated() -> None:
     } <= kinds
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "name",
     [
@@ -79,6 +80,7 @@ def test_delta_matches_that_of_complete_models(name: str, models: MutantModels) 
     assert found.removed == ours - theirs
 
 
+@pytest.mark.thorough
 def test_only_the_unsafe_mutant_is_killed() -> None:
     """The others have the same steps as the tables, lose progress, and have a second safeguard."""
     unsafe = "service.fence.fenced: without FENCED"

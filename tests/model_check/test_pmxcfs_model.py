@@ -18,6 +18,7 @@ def test_clients_of_pmxcfs_are_proved_to_see_a_linearizable_store() -> None:
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
 
 
+@pytest.mark.thorough
 def test_properties_hold_although_writes_are_lost_or_late() -> None:
     model = build_pmxcfs_model()
     ground, c = GroundModel(model), model.state()

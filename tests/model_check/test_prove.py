@@ -511,6 +511,7 @@ def broken_factory() -> Prover:
     raise LangError("no such model")
 
 
+@pytest.mark.thorough
 def test_error_in_a_worker_is_raised() -> None:
     with pytest.raises(LangError, match="no such model"):
         list(prove_all(broken_factory))
@@ -607,6 +608,7 @@ mutations = st.sampled_from(BUILDERS).flatmap(
 )
 
 
+@pytest.mark.thorough
 @settings(max_examples=15)  # a busy machine makes a solver slow, not wrong
 @given(mutations)
 def test_proved_invariants_hold_when_explored(mutation: tuple[Builder, set[int], set[int]]) -> None:
@@ -618,6 +620,7 @@ def test_proved_invariants_hold_when_explored(mutation: tuple[Builder, set[int],
     assert violated_invariants(model) == set()
 
 
+@pytest.mark.thorough
 @settings(max_examples=15)
 @given(mutations.filter(lambda mutation: mutation[0] is not guarded_model))
 def test_refuting_step_can_be_repeated_by_the_explorer(mutation: tuple[Builder, set[int], set[int]]) -> None:

@@ -92,11 +92,13 @@ def test_listed_rows_and_events_exist() -> None:
     assert {name for config in QUICK_CONFIGS for name in config.reaches} == REACHABILITY_PROPERTIES.keys()
 
 
+@pytest.mark.thorough
 def test_configuration_fires_its_new_rows() -> None:
     check = explore_config(CONFIGS_BY_NAME["reboot"], TABLES)
     assert all(check.fired[row] for row in CONFIGS_BY_NAME["reboot"].new_rows)
 
 
+@pytest.mark.thorough
 def test_tables_that_prevent_updates_reach_none() -> None:
     rows = substitute_rows(TABLES["lrm"], {"lrm.active.exit_frozen": (), "lrm.lost.quit": ()})
     assert explore_config(CONFIGS_BY_NAME["steady"], {**TABLES, **rows}).reached == {"update": False, "thaw": True}

@@ -82,6 +82,7 @@ def test_example_is_safe_by_itself() -> None:
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "hacore_is_new", [True, pytest.param(False, marks=pytest.mark.slow)], ids=["example to hacore", "hacore to example"]
 )

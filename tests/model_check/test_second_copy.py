@@ -15,6 +15,7 @@ def test_properties_hold_and_every_row_fires() -> None:
     assert {row for row, count in check.fired.items() if count} >= COPY.by_id.keys()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("row", "change", "broken"),
     [

@@ -60,6 +60,7 @@ def test_minimum_for_default_settings() -> None:
     assert found.pause_s == Fraction("2.8")
 
 
+@pytest.mark.thorough
 @settings(max_examples=25)
 @given(basics)
 def test_timing_derives_the_minimum_durations(basic: dict[str, Any]) -> None:
@@ -73,6 +74,7 @@ def test_timing_derives_the_minimum_durations(basic: dict[str, Any]) -> None:
     assert all(getattr(timing, bound) >= float(found.minimum[bound]) - NOISE for bound in FAILOVER_BOUNDS)
 
 
+@pytest.mark.thorough
 @settings(max_examples=25)
 @given(basics)
 def test_failover_bounds_are_minimal_for_fixed_durations(basic: dict[str, Any]) -> None:

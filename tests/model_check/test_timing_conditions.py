@@ -106,6 +106,7 @@ def test_script_lines_are_parsed() -> None:
     assert script.parse_line("world.time_passes") == ("world.time_passes", {})
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["early_active", "mark_in_memory", "master.no_token"])
 def test_symbolic_run_reaches_the_explorers_state(name: str) -> None:
     protocol = WEAKENED_BY_NAME[name]
@@ -128,6 +129,7 @@ def test_symbolic_run_reaches_the_explorers_state(name: str) -> None:
 # -------------------------------------------------------------------------------------------------------- conditions
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("protocol", WEAKENED_BY_NAME.values(), ids=WEAKENED_BY_NAME)
 def test_weakened_protocol_fails_exactly_under_its_condition(protocol: WeakenedProtocol) -> None:
     found = explain(protocol, with_example=False)
@@ -152,6 +154,7 @@ def is_fulfilled(text: str, lengths: Mapping[str, Fraction]) -> bool:
     return bool(compare(total(left), total(right)))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["start.bounded_pause", "master.watchdog", "deadline_from_keepalive", "short_lock"])
 def test_conditions_are_exact(name: str) -> None:
     """For concrete durations, at and around the limit, a solver agrees with the condition."""
@@ -178,6 +181,7 @@ def test_conditions_are_exact(name: str) -> None:
 # ------------------------------------------------------------------------------------------------------------ example
 
 
+@pytest.mark.thorough
 def test_example_uses_default_durations_and_earliest_steps() -> None:
     found = explain(WEAKENED_BY_NAME["deadline_from_keepalive"])
     assert found.example is not None

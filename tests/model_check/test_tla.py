@@ -473,6 +473,7 @@ def test_fields_are_chosen_for_a_run(tmp_path: Path) -> None:
         config_text(model, ground, [], chosen={"moves": 1})
 
 
+@pytest.mark.thorough
 def test_explorer_agrees_with_tlc() -> None:
     model, chosen = choice_model(), {"policy": "keep", "home": 1}
     ground = GroundModel(model)
@@ -501,6 +502,7 @@ def test_model_without_steps_has_one_state() -> None:
     assert compare_with_tlc(model, GroundModel(model), Counts(1, 1, 1), short_run=True).is_equal
 
 
+@pytest.mark.thorough
 def test_tlc_error_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     model = choice_model()
     ground = GroundModel(model)

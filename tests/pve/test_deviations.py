@@ -47,6 +47,7 @@ def test_page_is_up_to_date() -> None:
     assert PAGE_PATH.read_text(encoding="utf8") == render_page(), "python -m tools.pages.pve_deviations"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "name",
     [pytest.param(name, marks=() if name in QUICK_DEVIATIONS else pytest.mark.slow) for name in DEVIATIONS_BY_NAME],

@@ -34,6 +34,7 @@ def test_pve_tables_reproduce_the_events(path: Path) -> None:
     assert first_difference(scenario.expect, LockstepSimulator(scenario).run().entries) == ""
 
 
+@pytest.mark.thorough
 @each_scenario(PATHS, {"disarm-maintenance3"})
 def test_hacore_is_safe_and_converges(path: Path) -> None:
     run_with_hacore(read_scenario(path))

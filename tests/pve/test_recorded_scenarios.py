@@ -90,6 +90,7 @@ def run_cached(path: Path) -> tuple[list[Event], Counter[str]]:
     return run_scenario(read_scenario(path))
 
 
+@pytest.mark.thorough
 @each_scenario(PATHS, QUICK_SCENARIOS)
 def test_events_are_as_recorded(path: Path) -> None:
     events, _ = run_cached(path)

@@ -46,6 +46,7 @@ def test_crashed_service_is_down_until_its_next_monitor(monkeypatch: pytest.Monk
     assert measure_run("crash", 0, "hacore") == result
 
 
+@pytest.mark.thorough
 def test_both_services_of_a_node_without_power_fail_over(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(availability, "OBSERVED_S", 2 * TIMINGS["pve"].lock_ttl_s)
     hacore, pve = (measure_run("power", 0, profile) for profile in ("hacore", "pve"))

@@ -117,6 +117,7 @@ def run_faults(worker: Table) -> None:
         FaultRun(seed, {GROUP: "n1"}, nodes=2, fault_kinds=kinds, tables={**TABLES, "worker": worker}).run()
 
 
+@pytest.mark.thorough
 def test_random_faults_find_a_worker_that_hands_over_a_broken_service_without_a_stop() -> None:
     run_faults(WORKER)
     row = WORKER.copy_row("worker.begin.hand_over", guard=RUNNING & ~BROKEN)

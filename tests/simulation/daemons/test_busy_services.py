@@ -101,6 +101,7 @@ def test_stale_lock_is_removed_after_fencing_but_no_later_one(state: str) -> Non
     cluster.assert_never(30, lambda: cluster.effects.count(RemoveLock) > 1)
 
 
+@pytest.mark.thorough
 def test_lock_after_a_failed_first_start_is_not_stale() -> None:
     cluster = GuestCluster()
     cluster.sim.services.failing.add("vm:1")

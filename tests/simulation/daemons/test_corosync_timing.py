@@ -42,6 +42,7 @@ def is_outage_survived(timing: Timing, duration_s: float, offset_s: float) -> bo
     return not is_interrupted and not cluster.operator.status.get("failures")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("nodes", [3, 32])
 @pytest.mark.parametrize("offset_s", [0, 2, 4])
 def test_switch_outage_is_survived(nodes: int, offset_s: float) -> None:

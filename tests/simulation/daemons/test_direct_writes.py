@@ -77,6 +77,7 @@ def test_running_service_whose_node_is_edited_stays_guarded() -> None:
     cluster.wait_until(60, lambda: cluster.operator.is_running(SID))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("delay_s", [0, 20])
 @pytest.mark.parametrize("members", [["n2", "n3"], ["n1"], []])
 def test_node_removed_with_its_services_is_still_fenced(members: list[str], delay_s: int) -> None:

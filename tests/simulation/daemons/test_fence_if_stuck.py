@@ -19,6 +19,7 @@ def block_stops(*, fence_if_stuck: bool) -> SimulatedCluster:
     return cluster
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_stop(fence_if_stuck: bool) -> None:
     cluster = block_stops(fence_if_stuck=fence_if_stuck)

@@ -123,6 +123,7 @@ def _must_be_harmless(cluster: InvalidDocumentCluster, key: str, path: Path, val
     return value is not None and (is_invalid or path[-1:] == (NEW_FIELD,) or type_of(key) is None)
 
 
+@pytest.mark.thorough
 @traced_in_long_tests
 @settings(suppress_health_check=[*HealthCheck])
 @given(data=st.data())
@@ -217,6 +218,7 @@ def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None
     assert cluster.boot_numbers() == [1, 1, 1], cluster.sim.format_log()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("key", "path", "value"),
     [

@@ -176,6 +176,7 @@ def test_common_scenario_passes(scenario: Callable[[], None]) -> None:
     scenario()
 
 
+@pytest.mark.thorough
 @traced_in_long_tests
 @pytest.mark.parametrize("scenario", sorted(SCENARIOS.keys() & UNDETECTED_MUTANTS.values()))
 def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:

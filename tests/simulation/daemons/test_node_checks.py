@@ -86,6 +86,7 @@ def test_service_skips_a_node_that_notices_the_same_fault_later(seed: int) -> No
     assert cluster.actions == ["stop n1", "start n2"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("seed", "retries"), [(0, 2), *(pytest.param(seed, 1 + seed % 3, marks=slow) for seed in range(1, 13))]
 )

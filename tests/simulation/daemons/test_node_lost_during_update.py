@@ -36,6 +36,7 @@ def test_recovery_waits_until_an_operator_confirms_that_the_node_is_off() -> Non
     assert cluster.operator.find_nodes("ct:1") != ["n1"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("first_attempt", ["works", "fails"])
 def test_fence_device_replaces_the_operator_when_the_node_is_overdue(first_attempt: str) -> None:
     """Until then the node may still be in the middle of its update. A power-off that fails is repeated."""

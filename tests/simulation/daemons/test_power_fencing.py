@@ -138,6 +138,7 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
     cluster.wait_until(60, lambda: cluster.operator.is_running(sid))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("trusts_stale_answers", [False, True])
 def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     """A slow device: the lock has expired, the node has rejoined, is switched off after all, and rejoins again."""

@@ -25,6 +25,7 @@ def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("duration_s", [300, pytest.param(12 * 3600, marks=SLOW)])
 def test_run_with_idle_time_passes(duration_s: float) -> None:
     """The trace check accepts skipped idle time, too."""
@@ -39,6 +40,7 @@ class AlwaysDecidingCrm(Crm):
         yield from super()._process_snapshot(snapshot, facts)
 
 
+@pytest.mark.thorough
 @untraced
 @pytest.mark.parametrize("seed", [7, pytest.param(3, marks=SLOW)])
 def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: int) -> None:
@@ -47,6 +49,7 @@ def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: 
     assert one.format_log(600) == other.format_log(600)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("variant", VARIANTS.values(), ids=lambda variant: variant.name.replace(" ", "-"))
 def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
     assert variant.find_seed() is not None
@@ -61,6 +64,7 @@ def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...])
         FaultRun(seed, fault_kinds=fault_kinds).run(converge=False)
 
 
+@pytest.mark.thorough
 def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
     """One cut is enough for an LRM that closes its watchdog when a renewal is not confirmed."""
     variant = VARIANTS["close the watchdog when unconfirmed"]
@@ -76,6 +80,7 @@ def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
     assert " is cut off for " in describe_faults(minimal)[0]
 
 
+@pytest.mark.thorough
 def test_every_kind_of_fault_can_be_injected() -> None:
     sim = Simulator(0)
     injector = FaultInjector(sim)

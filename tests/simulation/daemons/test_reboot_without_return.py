@@ -48,6 +48,7 @@ def test_node_that_returns_late_does_not_start_its_services_again() -> None:
     assert cluster.operator.is_running(*SIDS)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("state", ["stopped", "disabled"])
 def test_services_that_must_not_run_stay_stopped(state: str) -> None:
     cluster, sid, _ = reboot_node(returns_after_s=None)

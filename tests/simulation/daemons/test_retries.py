@@ -53,6 +53,7 @@ class ObservedCluster(SimulatedCluster):
         return next((warning.text for warning in status.warnings if warning.code == code), "")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("sid", "kind"), [("vm:1", Migrate), ("ct:1", Stop)])
 def test_drain_backs_off_and_succeeds_later(sid: str, kind: type) -> None:
     cluster = ObservedCluster(sid)
@@ -147,6 +148,7 @@ def break_application(cluster: ObservedCluster) -> None:
     cluster.sim.services.running["n1"].discard(APP)
 
 
+@pytest.mark.thorough
 def test_companion_stays_while_a_service_fails_everywhere() -> None:
     cluster = make_pair()
     break_application(cluster)
@@ -169,6 +171,7 @@ def test_companion_follows_when_the_service_runs_elsewhere() -> None:
     assert cluster.list_nodes(Start, DB) == ["n3"]
 
 
+@pytest.mark.thorough
 def test_needed_companion_comes_along_once_per_node() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
     break_application(cluster)
@@ -179,6 +182,7 @@ def test_needed_companion_comes_along_once_per_node() -> None:
         assert at_s < min(start_s for start_s, where in cluster.attempts[Start, APP] if where == node)
 
 
+@pytest.mark.thorough
 def test_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
     cluster = make_pair()
     for _ in range(50):
@@ -188,6 +192,7 @@ def test_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
 
 
+@pytest.mark.thorough
 def test_companion_does_not_follow_each_failed_move() -> None:
     cluster = make_pair()
     cluster.sim.services.stuck.add(APP)

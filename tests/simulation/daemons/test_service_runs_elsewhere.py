@@ -40,6 +40,7 @@ def do_nothing(_: SimulatedCluster) -> None:
     pass
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("disturb", [do_nothing, put_into_maintenance, restart_lrm])
 def test_new_service_waits_until_it_has_stopped_elsewhere(disturb: Callable[[SimulatedCluster], None]) -> None:
     cluster = add_service()

@@ -203,6 +203,7 @@ class RestartInjector(FaultInjector):
         return f"an operator restarts {sid}"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_restarts_among_faults(seed: int) -> None:
     run = FaultRun(seed, fault_kinds=("crash", "kill", "stuck", "relocate"), make_injector=RestartInjector)
@@ -220,6 +221,7 @@ def test_restarts_among_faults(seed: int) -> None:
     assert run.sim.run(60, lambda: started_versions() == requested), (requested, started_versions())
 
 
+@pytest.mark.thorough
 def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster = SimulatedCluster()
     starts: list[str] = []
@@ -247,6 +249,7 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"]["ct:2"])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["n3", *(pytest.param(name, marks=pytest.mark.slow) for name in ("n1", "n2"))])
 def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
@@ -260,6 +263,7 @@ def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pyt
     cluster.assert_never(300, lambda: cluster.operator.find_nodes("ct:2") != [name])
 
 
+@pytest.mark.thorough
 def test_service_that_keeps_crashing_on_its_node_runs_elsewhere() -> None:
     cluster = SimulatedCluster()
 
@@ -283,6 +287,7 @@ def test_service_in_error_is_recovered_once_its_node_is_fenced() -> None:
     cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
 
 
+@pytest.mark.thorough
 def test_service_that_cannot_be_monitored_keeps_its_state_and_is_recovered() -> None:
     cluster = SimulatedCluster()
     cluster.sim.services.unresponsive.add("ct:2")
@@ -325,6 +330,7 @@ def test_fault_at_each_request_while_the_lrm_arms(fault: str, request_number: in
     assert sim.run(60, lambda: operator.is_running(*SIDS)), sim.format_log()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "row", ["crm.master.write", "crm.master.take_agent_lock", "crm.master.renew", "crm.master.choose_changes"]
 )

@@ -50,6 +50,7 @@ def test_late_write_of_the_mode_active_thaws_no_unguarded_service() -> None:
     sim.run(60)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("services", [1, 4, 12])
 @pytest.mark.parametrize("slowness", [0.6, 0.95])
 def test_slow_store_causes_no_reset(services: int, slowness: float) -> None:

@@ -49,6 +49,7 @@ class OrderedCluster(SimulatedCluster):
         self.sim.run(15)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("late_s", [0, 2, 5, 100])
 @pytest.mark.parametrize("disable", [False, True])
 def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) -> None:
@@ -63,6 +64,7 @@ def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) ->
     assert cluster.starts == [not disable]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(3))
 def test_maintenance_and_recovery(seed: int) -> None:
     cluster = OrderedCluster(seed)

@@ -17,6 +17,7 @@ pytestmark = traced_in_long_tests
 PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fault", ["store_fails", "store_refuses", "store_is_full", "loses_answers"])
 @pytest.mark.parametrize("duration_s", [30, pytest.param(600, marks=pytest.mark.slow)])
 def test_outage_changes_nothing(timing: Timing, fault: str, duration_s: float) -> None:
@@ -136,6 +137,7 @@ def test_unlisted_master_fences_through_the_report_of_a_peer(timing: Timing) -> 
     fence_through_a_report(timing=timing)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("variant", MISSING_PRECAUTIONS, ids=lambda variant: variant.name.replace(" ", "-"))
 def test_precaution_is_needed(timing: Timing, variant: MissingPrecaution) -> None:
     variant.scenario(timing=timing)

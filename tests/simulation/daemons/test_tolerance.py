@@ -39,6 +39,7 @@ def cut_network(sim: Simulator, names: str, duration_s: float) -> None:
         sim.schedule(duration_s, partial(sim.heal, name))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("names", ["n1 n2 n3", "n1", "n2", "n3"])
 @pytest.mark.parametrize("preset", ["default", pytest.param("switch-reboot", marks=pytest.mark.slow)])
@@ -73,6 +74,7 @@ def test_pause_is_survived_unless_the_preset_is_fast(seed: int, preset: str) -> 
     assert is_disturbed(sim, sim.timing.failover_s) == (preset == "fast")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("delay_s", [0.3, 0.55])
 def test_services_start_and_fail_over_on_a_slow_store(seed: int, delay_s: float) -> None:
@@ -95,6 +97,7 @@ def test_store_that_becomes_slow_disturbs_nothing_while_a_peer_is_down(seed: int
     assert not is_disturbed(sim, 60)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("delay_s", [0.55, 1.1])
 def test_long_calls_do_not_prevent_lease_extension(seed: int, delay_s: float) -> None:
@@ -104,6 +107,7 @@ def test_long_calls_do_not_prevent_lease_extension(seed: int, delay_s: float) ->
     assert not is_disturbed(sim, 60)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(("preset", "delay_s"), [("default", 0.55), ("fast", 0.15)])
 def test_long_calls_leave_time_to_kill_the_services(seed: int, preset: str, delay_s: float) -> None:

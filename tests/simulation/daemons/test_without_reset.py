@@ -39,6 +39,7 @@ def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(ti
     cluster.wait_until(timing.failover_s, lambda: cluster.operator.is_running(*SIDS))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fault", ["monitor hangs", "LRM hangs"])
 def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timing: Timing, fault: str) -> None:
     cluster = OutageCluster(timing=timing)

@@ -21,6 +21,7 @@ def test_hacore_does_not_have_the_bug(bug: PastBug) -> None:
     bug.reproduce()
 
 
+@pytest.mark.thorough
 @each_bug
 def test_faulty_variant_fails(bug: PastBug) -> None:
     with pytest.raises((ViolationError, ConvergenceError), match=f"^{bug.broken_property}: "):

@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from hacore.lab.sim.scenario_format import read_scenario
 from hacore.lab.sim.scenario_runner import ScenarioRun
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario, run_with_hacore
@@ -30,6 +32,7 @@ def describe_end(run: ScenarioRun) -> dict[str, str]:
     return services | nodes | ({"resets": " ".join(resets)} if resets else {})
 
 
+@pytest.mark.thorough
 @each_scenario(PATHS, QUICK_SCENARIOS)
 def test_scenario_ends_as_recorded(path: Path) -> None:
     scenario = read_scenario(path)

@@ -7,6 +7,7 @@ from hacore.lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
 from tests.simulation.simulator.scenarios import NODES, random_scenarios, run_with_hacore
 
 
+@pytest.mark.thorough
 @settings(max_examples=2, suppress_health_check=[*HealthCheck])
 @given(random_scenarios())
 def test_random_scenario_is_safe_and_converges(scenario: Scenario) -> None:

@@ -70,11 +70,13 @@ def test_commands_run_at_the_times_of_the_lockstep_simulator(tmp_path: Path) -> 
     assert [event["t"] for event in find_events(run, "command")] == [20, 20, 20, 120, 120, 330]
 
 
+@pytest.mark.thorough
 def test_seed_determines_the_run(tmp_path: Path) -> None:
     one, again, other = (run_scenario(tmp_path, seed=seed).sim.events.entries for seed in (1, 1, 2))
     assert one == again != other
 
 
+@pytest.mark.thorough
 def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_network(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, DECLARATIONS, ("service ct:2 lock", "network node2 off"))
     assert [event["node"] for event in find_events(run, "watchdog_reset")] == ["node2"]
@@ -82,6 +84,7 @@ def test_disconnected_node_with_a_locked_service_is_reset_and_boots_without_netw
     assert run.operator.find_nodes("ct:2") != ["node2"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "broken"), [("shared-storage", "NoLateWrite"), ("uncontained", "SingleOwner")])
 def test_disconnected_node_is_reset_if_a_kill_is_not_enough(tmp_path: Path, kind: str, broken: str) -> None:
     run = run_scenario(tmp_path, DECLARATIONS, (f"service ct:2 {kind}", "network node2 off"))
@@ -91,6 +94,7 @@ def test_disconnected_node_is_reset_if_a_kill_is_not_enough(tmp_path: Path, kind
         ScenarioRun(run.scenario, tables=tables_without("lrm", "lrm.lost.reset_needed")).run()
 
 
+@pytest.mark.thorough
 def test_without_a_majority_nothing_runs(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, DECLARATIONS, ("network node2 off", "network node3 off"))
     assert run.operator.find_nodes("vm:1") == run.operator.find_nodes("ct:2") == []
@@ -98,6 +102,7 @@ def test_without_a_majority_nothing_runs(tmp_path: Path) -> None:
     assert not find_events(run, "watchdog_reset")
 
 
+@pytest.mark.thorough
 def test_store_failure_of_one_node_fences_it_without_a_reset(tmp_path: Path) -> None:
     run = run_scenario(tmp_path, DECLARATIONS, ("cfs node1 rw fail",), ("cfs node1 rw work",))
     assert [event["node"] for event in find_events(run, "fence_done")] == ["node1"]
@@ -129,6 +134,7 @@ def test_shutdown_reboot_and_update(tmp_path: Path) -> None:
     assert find_events(run, "watchdog_reset") == []
 
 
+@pytest.mark.thorough
 def test_locked_and_failing_services_are_accepted(tmp_path: Path) -> None:
     """One service fails to start at first, one cannot be moved, and one cannot be stopped."""
     services = {sid: {"node": "node1", "state": "started"} for sid in ("vm:1", "fa:1901", "fa:101", "fa:1001")}
@@ -146,6 +152,7 @@ def test_services_can_be_added_and_removed(tmp_path: Path) -> None:
     assert find_events(run, "service_removed")[0]["sid"] == "ct:2"
 
 
+@pytest.mark.thorough
 def test_measured_loads_cause_a_rebalance(tmp_path: Path) -> None:
     services = {f"vm:{i}": {"node": "node1", "state": "started"} for i in range(1, 5)}
     settings = {"crs": {"ha": "dynamic", "ha-auto-rebalance": 1}}
@@ -155,6 +162,7 @@ def test_measured_loads_cause_a_rebalance(tmp_path: Path) -> None:
     assert {run.operator.find_nodes(sid)[0] for sid in services} != {"node1"}
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(3))
 def test_rebalancing_waits_for_figures_from_after_a_move(tmp_path: Path, seed: int) -> None:
     """One move evens out the load. By the earlier figures, the target would still be empty, and get a second guest."""
@@ -208,6 +216,7 @@ def test_stuck_service_is_detected(
         ).run()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("state", ["freeze", "error"])
 def test_job_for_a_frozen_or_failed_service_is_detected(
     tmp_path: Path, state: str, monkeypatch: pytest.MonkeyPatch
@@ -226,6 +235,7 @@ def test_job_for_a_frozen_or_failed_service_is_detected(
         ScenarioRun(make_scenario(tmp_path, (command,), services=services)).run()
 
 
+@pytest.mark.thorough
 def test_service_on_the_wrong_node_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 10.0)
     rule = {"type": "node-affinity", "id": "near", "resources": ["vm:1"], "nodes": {"node3": 0}, "strict": 1}

@@ -22,6 +22,7 @@ class OutcomeRecorder(SafetyChecker):
         super().on_outcome(lrm, outcome)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("hangs_s", "gives_up"), [(PROBE_GIVE_UP_S / 2, False), (PROBE_GIVE_UP_S * 2, True)])
 def test_worker_gives_up_on_a_monitor_that_hangs_for_long(hangs_s: float, gives_up: bool) -> None:
     cluster = SimulatedCluster()

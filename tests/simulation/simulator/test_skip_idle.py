@@ -15,6 +15,7 @@ from tests.simulation.tracing import traced_in_long_tests
 pytestmark = traced_in_long_tests
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
 def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for every state after faults: maintenance, services in error or frozen, a disarmed cluster."""
@@ -47,6 +48,7 @@ def test_failover_after_idle_time_takes_as_long_as_ever() -> None:
     assert cluster.operator.is_running(*SIDS)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("event", ["cut", "failover", "hang"])
 def test_time_with_pending_events_is_not_skipped(event: str) -> None:
     cluster = SimulatedCluster(timing=TIMING)
@@ -65,6 +67,7 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
     assert cluster.sim.skipped_s > 500
 
 
+@pytest.mark.thorough
 def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
     cluster = SimulatedCluster(timing=replace(TIMING, isolation_s=30.0))
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())

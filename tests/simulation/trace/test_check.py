@@ -37,6 +37,7 @@ def find_problems(*paths: Path) -> list[str]:
 # ---------------------------------------------------------------------------------------------------- valid traces
 
 
+@pytest.mark.thorough
 @untraced
 @pytest.mark.parametrize("seed", [1, pytest.param(4, marks=pytest.mark.slow), pytest.param(11, marks=pytest.mark.slow)])
 def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
@@ -46,6 +47,7 @@ def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
     assert report.rows > 1000
 
 
+@pytest.mark.thorough
 @untraced
 def test_one_row_may_spawn_many_checks_or_starts_but_no_other_jobs() -> None:
     sim = Simulator(1)
@@ -102,6 +104,7 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [11, pytest.param(17, marks=pytest.mark.slow)])
 def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: list[tuple[Simulator, Traces]]) -> None:
     """Neither in the order nor on the common clock, even if a node's clock is unknown while it is cut off."""
@@ -142,6 +145,7 @@ def places(valid_traces: TraceFiles) -> dict[str, list[tuple[Path, int]]]:
     }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", FORGERIES)
 @settings(max_examples=6, database=None, suppress_health_check=list(HealthCheck))
 @given(number=st.integers(0, 10**6))
@@ -182,6 +186,7 @@ WEAKENED_RUNS = [
 ]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("variant", "hint", "violated"),
     [pytest.param(*case, marks=pytest.mark.slow) if number % 2 else case for number, case in enumerate(WEAKENED_RUNS)],
@@ -250,6 +255,7 @@ def test_forged_violation_is_detected(
     assert violated in {problem.name for problem in check([tmp_path / path.name]).problems}
 
 
+@pytest.mark.thorough
 @untraced
 @pytest.mark.parametrize("loses_write", [True, False])
 def test_stop_that_was_published_counts_only_if_the_write_is_lost_with_it(tmp_path: Path, loses_write: bool) -> None:
@@ -267,6 +273,7 @@ def test_stop_that_was_published_counts_only_if_the_write_is_lost_with_it(tmp_pa
     assert ("SingleOwner" in violated) != loses_write
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("key", ["decided", "job", "writes"])
 def test_step_whose_beginning_was_lost_is_accepted(valid_traces: TraceFiles, tmp_path: Path, key: str) -> None:
     """The read before a decision, or the row before an effect, is missing."""

@@ -184,6 +184,7 @@ FENCED_BY_MASTER = {"cut off", "power", "shutdown", "command"}
 """In these cases a master fences the node. In the others, the node is back before that."""
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("case", FENCING_CASES)
 def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     action, kind, text = FENCING_CASES[case]
@@ -215,6 +216,7 @@ def assert_lines_exist(answer: Answer) -> None:
     assert [sentence.at for sentence in answer.then] == sorted(sentence.at for sentence in answer.then)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("action", "text"),
     [
@@ -253,6 +255,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("case", OUTAGE_CASES)
 def test_outage_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, result, text = OUTAGE_CASES[case]
@@ -301,6 +304,7 @@ MOVE_CASES: dict[str, tuple[Action, str, str]] = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("case", MOVE_CASES)
 def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
@@ -445,6 +449,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("case", PENDING_CASES)
 def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, sid, short, then = PENDING_CASES[case]

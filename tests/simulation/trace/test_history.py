@@ -229,6 +229,7 @@ def lose_answers(sim: Simulator) -> None:
     give_command("relocate vm:2 n3")(sim)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("action", "seconds", "question", "expected"),
     [

@@ -116,6 +116,7 @@ def find_violations(traces: TraceFiles, row: str, forge: Forgery, directory: Pat
     return [(problem.name, problem.text) for problem in check([directory / path.name]).problems]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("row", "forge", "violation"),
     [

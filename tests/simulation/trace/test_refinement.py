@@ -80,6 +80,7 @@ def test_kills_until_a_needed_reset_follow_the_specification(tmp_path: Path) -> 
     assert (matched, trace.end) == (len(trace.steps), "")
 
 
+@pytest.mark.thorough
 def test_start_and_outage_follow_the_specification(tmp_path: Path) -> None:
     """An LRM starts its service, resumes, has its lease extended and kills the service. No precaution may be left out.
 

@@ -19,6 +19,7 @@ COMMANDS = {
 }
 
 
+@pytest.mark.thorough
 @untraced
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
 def test_rows_of_a_story_fire_in_its_order(story: Story, tmp_path: Path) -> None:

@@ -44,6 +44,7 @@ def test_invalid_upgrade_file_is_refused(tmp_path: Path, text: str, error: str) 
     assert "Traceback" not in answer.output
 
 
+@pytest.mark.thorough
 def test_first_counterexample_is_explained_and_ends_the_check() -> None:
     """The example of docs/verification.md."""
     children = set(multiprocessing.active_children())

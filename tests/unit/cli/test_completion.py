@@ -11,6 +11,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]}"; echo "${COMPREPLY[@]}"'
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [

@@ -17,6 +17,7 @@ def run(*args: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
+@pytest.mark.thorough
 def test_listed_mutant_must_exist_and_violate_its_property(monkeypatch: pytest.MonkeyPatch) -> None:
     kills = (
         RequiredKill("service.fence.none: left out", "SingleOwner", "suspect"),

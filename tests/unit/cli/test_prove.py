@@ -43,6 +43,7 @@ def test_each_obligation_has_a_line() -> None:
     assert run_ok("lrm.wait.arm", "--quiet").count("\n") == 1
 
 
+@pytest.mark.thorough
 def test_json_from_several_processes_lists_all_obligations() -> None:
     answer = json.loads(run_ok("world.lrm_starts", "--json"))
     assert answer["rows"] == ["world.lrm_starts"]

@@ -38,6 +38,7 @@ def _event_names() -> Iterator[str]:
                     )
 
 
+@pytest.mark.thorough
 def test_emitted_events_have_the_documented_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     emitted = dict[str, set[str]]()
     create = EmitEvent.__init__

@@ -174,6 +174,7 @@ def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
     assert run(*args).exit_code == 0
 
 
+@pytest.mark.thorough
 def test_two_processes_give_the_same_result_as_one() -> None:
     args = ("--minutes", "0.05", "--nodes", "1", "--services", "1", "--json")
     both = json.loads(run("faults", "--seeds", "2", *args).stdout)
@@ -200,6 +201,7 @@ def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch
     assert result.stdout.splitlines()[-1].startswith("1 of 1 seeds failed")
 
 
+@pytest.mark.thorough
 def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) -> None:
     def crash(injector: FaultInjector) -> str:
         injector.sim.schedule(1.0, lambda: injector.sim.checker.fail(SINGLE_OWNER, "injected"))

@@ -93,6 +93,7 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("words", "use"),
     [

@@ -38,6 +38,7 @@ def rewrite_documents(snapshot: Snapshot, number: int) -> Snapshot:
     return Snapshot({key: Document(old.value, 1000 * number + old.revision) for key, old in documents}, 1)
 
 
+@pytest.mark.thorough
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(clusters(), min_size=2, max_size=3))
 def test_cache_of_other_documents_changes_no_decision(turns: list[ClusterState]) -> None:

@@ -304,6 +304,7 @@ def test_master_clears_the_mark_of_its_own_node() -> None:
 # --------------------------------------------------------------------------- whatever the documents hold: properties
 
 
+@pytest.mark.thorough
 @given(clusters())
 @settings(max_examples=100)
 def test_any_decision_has_the_safety_properties(cluster: ClusterState) -> None:

@@ -2,6 +2,7 @@
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ class Cluster:
         return due
 
 
+@pytest.mark.thorough
 @given(old=timings, abandoned=timings, steps=st.integers(0, 5), target=timings)
 def test_nodes_reach_the_target_and_always_coexist(old: Timing, abandoned: Timing, steps: int, target: Timing) -> None:
     cluster = Cluster(old, abandoned)
