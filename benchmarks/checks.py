@@ -23,7 +23,8 @@ from model_check.report.outcome import Verdict
 
 ROOT = Path(__file__).parents[1]
 HACORE = ".venv/bin/hacore protocol"
-TABLE_FILE = "hacore/protocol/tables/lrm_table.py"
+TABLE_FILES = ("hacore/protocol/tables/lrm_table.py", "hacore/protocol/lrm.py")
+"""The LRM's table, and its place up to version 0.1.0."""
 GUARD = "RESTART_REQUESTED & RELEASABLE & ~WORKER_RUNNING"
 """The guard of the row ``lrm.active.exit_frozen``."""
 UNSAFE_GUARD = "RESTART_REQUESTED & ~WORKER_RUNNING"
@@ -75,10 +76,10 @@ class Clone:
             shutil.rmtree(self.cache, ignore_errors=True)
         elif not self.cache.exists():
             self._run(CASES["quick"])
-        table = self.path / TABLE_FILE
+        table = next(filter(Path.exists, map(self.path.joinpath, TABLE_FILES)))
         original = table.read_text()
         if original.count(GUARD) != 1:
-            raise RuntimeError(f"{TABLE_FILE} has no single row with the guard {GUARD}; update benchmarks/checks.py")
+            raise RuntimeError(f"{table} has no single row with the guard {GUARD}; update benchmarks/checks.py")
         table.write_text(original.replace(GUARD, case.guard))
         try:
             return self._run(case)

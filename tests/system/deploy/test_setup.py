@@ -21,6 +21,7 @@ JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
 
 KILL_AT_CALL = """
 import os, subprocess, sys
+from hacore.api import doctor
 from hacore.cli import main
 from hacore.drivers.stores.etcd_gateway import Gateway
 
@@ -37,8 +38,7 @@ def count(function):
     return counted
 
 os.replace, subprocess.run, Gateway.call = map(count, (os.replace, subprocess.run, Gateway.call))
-sys.modules["hacore.api.doctor"] = type(sys)("checks")
-sys.modules["hacore.api.doctor"].run_checks = lambda _: os._exit(0)
+doctor.run_checks = lambda _: os._exit(0)
 main()
 """
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
