@@ -317,11 +317,11 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
 
 
 def check_rules_are_followed(revision: Revision, locate: Locator = _without_place) -> None:
-    """Raise RefusedError if the master would ignore a new rule, or an existing one because of a new rule."""
-    new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
-    if not new_rules:
+    """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
+    if revision.new.rules == revision.old.rules:
         return
-    ignored_before = compile_rules(revision.old.rules, nodes).infeasible
+    new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
+    ignored_before = compile_rules(revision.old.rules, nodes).infeasible.keys() - new_rules.keys()
     ignored = compile_rules(revision.new.rules, nodes).infeasible
     reasons = {id_: found for id_, found in sorted(ignored.items()) if id_ not in ignored_before}
     if not reasons:
@@ -329,6 +329,11 @@ def check_rules_are_followed(revision: Revision, locate: Locator = _without_plac
     # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
     victim = min(reasons, key=lambda id_: id_ in new_rules)
     reason = reasons[victim][0]
+    if not new_rules:
+        raise RefusedError(
+            f"the removal would switch off rule {victim}, because {reason}; nothing was changed; change or remove one "
+            f"of these rules first"
+        )
     if victim in new_rules:
         culprit, problem = victim, "would not be followed"
     else:

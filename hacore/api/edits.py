@@ -30,6 +30,7 @@ from hacore.api.cluster_file import (
 from hacore.api.configuration import (
     Configuration,
     Revision,
+    check_rules_are_followed,
     list_newly_managed,
     read_valid,
     restore_configuration,
@@ -265,13 +266,15 @@ def _warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Conditio
     old, new = revision.old.services, revision.new.services
     advice: dict[str, list[WarningCode]] = {sid: [] for sid in sids}
     newly_managed = list_newly_managed(revision)
+    redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
     for sid, codes in advice.items():
         if new[sid].state == "started":
             codes.append(WarningCode.STOP_QUEUED)
-        is_redefined = sid in old and new[sid].config != old[sid].config
-        if sid in newly_managed or (is_redefined and _is_search_needed(revision.snapshot, sid, new[sid])):
+        if sid in newly_managed or (sid in redefined and _is_search_needed(revision.snapshot, sid, new[sid])):
             codes.append(WarningCode.NODES_UNCHECKED)
-    return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice)
+    found = find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice)
+    # The master's record of a conflict is about the former definition. The new one has passed the same check.
+    return tuple(it for it in found if not (it.code is WarningCode.SERVICE_CONFLICT and it.subject in redefined))
 
 
 def _is_search_needed(snapshot: Snapshot, sid: str, new: Resource) -> bool:
@@ -606,12 +609,16 @@ def remove(
                 f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, or "
                 f"with --leave-running to leave it as it is"
             )
-        return old.without_service(sid)._replace(rules=drop_services(old.rules, {sid}))
+        return _drop_service(sid, old)
 
     revision = write_configuration(cluster, drop, dry_run=dry_run)
     record = status_of(revision.snapshot).services.get(sid)
     node, state = (record.node, record.state) if record else (revision.old.services[sid].node, None)
     return Removal(**vars(_conclude(cluster, revision)), node=node, state=state)
+
+
+def _drop_service(sid: str, old: Configuration) -> Configuration:
+    return old.without_service(sid)._replace(rules=drop_services(old.rules, {sid}))
 
 
 def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
@@ -622,6 +629,7 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
         if resource.state == "ignored":
             raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
         check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
+        check_rules_are_followed(Revision(snapshot, old, _drop_service(sid, old)))  # a refusal must precede the stop
         return old.with_service(sid, replace(resource, state="disabled"))
 
     revision = write_configuration(cluster, disable, dry_run=dry_run)

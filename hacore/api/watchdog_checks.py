@@ -96,10 +96,10 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
         why = _explain_choice(chosen, found)
     else:
         why = "there is none"
-    held = {device.path: [_describe_process(pid) for pid in holder_pids(device.path)] for device in found}
+    held = {device.path: holder_pids(device.path) for device in found}
     return WatchdogStatus(
         devices=found,
-        held_by=held,
+        held_by={path: [_describe_process(pid) for pid in pids] for path, pids in held.items()},
         modules=watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT),
         configured=configured or None,
         uses=str(chosen.path) if chosen else None,
@@ -120,17 +120,17 @@ def _explain_choice(chosen: WatchdogInfo, found: list[WatchdogInfo]) -> str:
     return "softdog, because there is no other" + (" that can be trusted" if others else "")
 
 
-def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | None, held: dict[Path, list[str]]) -> str:
+def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | None, held: dict[Path, list[int]]) -> str:
     """Return why hacore cannot use the selected watchdog; "" if it can, or already does."""
     if watchdog is None and not configured and has_cluster(directory):
         return ""
     if watchdog is None or not watchdog.path.exists():
         missing = f"{watchdog.path}: there is no such device" if watchdog else "there is no watchdog"
         return f"{missing}: modprobe {' or '.join(watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT))}"
-    foreign = [process for process in held[watchdog.path] if not process.endswith("(hacore)")]
+    foreign = [pid for pid in held[watchdog.path] if not is_daemon(pid, "watchdog")]
     if foreign:
-        own = "; set RuntimeWatchdogSec=0 in /etc/systemd/system.conf" if foreign[0].startswith("1 ") else ""
-        return f"{watchdog.path}: process {foreign[0]} holds it{own}"
+        own = "; set RuntimeWatchdogSec=0 in /etc/systemd/system.conf" if foreign[0] == 1 else ""
+        return f"{watchdog.path}: process {_describe_process(foreign[0])} holds it{own}"
     if watchdog.active and not held[watchdog.path] and os.geteuid() == 0:
         return f"{watchdog.path}: the process that armed it has died, so it is about to reset this machine"
     reasons = (unusable_reason(watchdog, timeout_s) for timeout_s in choose_timeouts_s(directory, watchdog))

@@ -311,8 +311,6 @@ def find_request_warnings(view: ClusterView, advice: Mapping[str, Collection[War
 
     ``advice`` has for each of these services the codes of the advice that matters for the request.
     """
-    # The daemons have not reacted to the request yet, so these codes do not show that it fails.
-    premature = {WarningCode.SERVICE_UNPROCESSED, WarningCode.STOP_FAILED}
     is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
 
     def is_relevant(condition: Condition) -> bool:
@@ -321,7 +319,10 @@ def find_request_warnings(view: ClusterView, advice: Mapping[str, Collection[War
             return is_start_wanted
         if code.subject is not Subject.SERVICE or condition.subject not in advice:
             return False
-        return code in advice[condition.subject] or (code.is_warning and code not in premature)
+        if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
+            return view.resources[condition.subject].state != "disabled"
+        # No master can have processed a service that was just added.
+        return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
 
     return tuple(filter(is_relevant, find_conditions(view)))
 
@@ -511,7 +512,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     is_away = node not in view.nodes or view.nodes[node].state in OFFLINE_STATES
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
     if state == "error":
-        yield _describe_error(sid, service)
+        yield _describe_error(view, sid, service)
     elif state == UNREADABLE:
         problem = f"{sid} is left alone, because its configuration or record is invalid"
         yield Condition(WarningCode.SERVICE_UNREADABLE, sid, problem)
@@ -533,7 +534,9 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield _describe_absent_node(view, sid, service)
 
 
-def _describe_error(sid: str, service: ServiceStatus) -> Condition:
+def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
+    if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
+        return Condition(WarningCode.SERVICE_ERROR, sid, f"{sid} is in error until the master has requested its stop")
     if service.requested == "disabled":
         problem = f"{sid} is in error and could not be stopped"
         remedy = f"fix the cause, then run `hacore set {sid} --state stopped` and `hacore set {sid} --state disabled`"
@@ -631,7 +634,8 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
             "both nodes guard it until it leaves the state error"
         )
         yield Condition(WarningCode.LOCATION_UNCERTAIN, sid, problem)
-    if view.get_node_state(node) == "maintenance":
+    node_state = view.get_node_state(node)
+    if node_state == "maintenance" or (node_state == "online" and node in view.manager.maintenance):
         problem = f"the maintenance of {node} waits for {sid} to leave"
         yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, refers_to_why=True)
     if state != "started" and service.last_failure and not service.problem:

@@ -129,6 +129,12 @@ def test_wait_for_a_file_fails_when_its_definition_is_replaced(api: Cluster, tmp
         applied.wait(0)
 
 
+def test_change_does_not_warn_of_the_conflict_that_it_ends(api: Cluster, cluster: FakeCluster) -> None:
+    cluster.put(STATUS, {"held_back": {WEB: "its configuration conflicts with proc:db"}})
+    assert "service_conflict" in codes(api.change(WEB, comment="the definition stays"))
+    assert "service_conflict" not in codes(api.change(WEB, command="exec ./other", check=False))
+
+
 def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) -> None:
     steps: list[str] = []
     with populated_cluster.run_master(), Cluster.open(populated_cluster.directory, on_progress=steps.append) as api:

@@ -136,3 +136,24 @@ def test_check_reports_infeasible_rules(cluster: FakeCluster) -> None:
     assert run_check(cluster) == (1, f"home  {reason}\npair  {reason}\n")
     code, output = run_check(cluster, "--json")
     assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"home": [reason], "pair": [reason]}})
+
+
+@pytest.mark.parametrize("command", ["rules remove elsewhere", "remove proc:c --leave-running", "remove proc:c --stop"])
+def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster, command: str) -> None:
+    """The master follows the rule ``spread`` only while the rules of its services name as many nodes as services."""
+    cluster.put(RESOURCES, {"proc:c": resource("node2")})
+    cluster.run_ok("rules", "add", "elsewhere", "proc:c", "--on", "node2", "--on", "node3")
+    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart")
+    for name in "ab":
+        cluster.run_ok("rules", "add", f"home-{name}", f"proc:{name}", "--on", "node1", "--strict")
+    before = cluster.snapshot()
+    assert "the removal would switch off rule home-a" in cluster.run_refused(*command.split())
+    assert cluster.snapshot() == before
+
+
+def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1")})
+    cluster.put(RULES, {"order": {"type": "resource-affinity", "resources": ["proc:a"], "affinity": "positive"}})
+    file = tmp_path / "cluster.toml"
+    file.write_text('[rules.order]\ntype = "start-order"\nresources = ["proc:a"]\nafter = ["proc:a"]\n')
+    assert "rule order would not be followed" in cluster.run_refused("apply", str(file))

@@ -167,7 +167,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
     WarningCode.HEALTH_PENDING: with_health("starting"),
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
-    WarningCode.STOP_FAILED: in_state("error", config={"state": "disabled"}),
+    WarningCode.STOP_FAILED: Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True}),
     WarningCode.LOCATION_UNCERTAIN: Example(record={"state": "error", "target": "node2"}),
     WarningCode.LAST_FAILURE: in_state("error", lrm=FAILURE),
     WarningCode.WAITS_FOR_FENCING: in_state("fence", nodes={"node1": "fence"}),
@@ -244,6 +244,18 @@ def test_wait_names_the_obstacle(code: WarningCode) -> None:
 def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> None:
     view = Example(status={"services": {}}, view={"has_master": False}).build_view()
     assert "node3 is master, but does not renew its lock" in explain_waiting(view, ClusterHistory(), sid, None).short
+
+
+def test_stop_has_not_failed_before_it_was_tried() -> None:
+    view = in_state("error", config={"state": "disabled"}).build_view()
+    warnings = [condition for condition in find_conditions(view) if condition.code.is_warning]
+    assert [(condition.code, condition.remedy) for condition in warnings] == [(WarningCode.SERVICE_ERROR, "")]
+    assert find_request_warnings(view, {WEB: []}) == ()
+
+
+def test_maintenance_waits_for_a_service_from_its_request_on() -> None:
+    view = Example(status={"maintenance": ["node1"]}).build_view()
+    assert WarningCode.BLOCKS_MAINTENANCE in {condition.code for condition in find_conditions(view)}
 
 
 def test_answer_for_the_cluster_only_names_further_services() -> None:
