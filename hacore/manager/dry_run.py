@@ -90,8 +90,10 @@ def find_blocked_services(snapshot: Snapshot) -> dict[str, list[Rejection]]:
     return blocked
 
 
-def _select_reasons(blocked: Mapping[str, list[Rejection]], node_filter: NodeFilter) -> dict[str, str]:
-    return {sid: reason for sid, rejections in blocked.items() if (reason := get_reason(rejections, node_filter))}
+def _select_reasons(blocked: Mapping[str, list[Rejection]], *filters: NodeFilter) -> dict[str, str]:
+    """Return the reasons of these filters as one text, for each service for which they have rejected a node."""
+    selected = {sid: [it for it in rejections if it.filter in filters] for sid, rejections in blocked.items()}
+    return {sid: describe_rejections(rejections) for sid, rejections in selected.items() if rejections}
 
 
 def find_shortages(snapshot: Snapshot) -> dict[str, str]:
@@ -229,7 +231,7 @@ def plan(
         converged,
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
         shortages=_select_reasons(blocked, ROOM),
-        failed_checks=_select_reasons(homeless, REPLICA) | _select_reasons(homeless, NODE_CHECK),
+        failed_checks=_select_reasons(homeless, REPLICA, NODE_CHECK),
         reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
         doubtful_starts={
             sid: describe_doubtful_start(node, lack)

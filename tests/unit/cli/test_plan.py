@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import RESOURCES, RULES
+from hacore.documents.schema import RESOURCES, RULES, STATUS
 from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 
@@ -98,3 +98,17 @@ def test_service_without_an_allowed_node(two_service_cluster: FakeCluster) -> No
     result = two_service_cluster.run("plan", "node-down", "node1")
     assert result.exit_code == 1
     assert "proc:a  was on node1; a strict rule does not allow proc:a on node2" in result.output
+
+
+def test_both_an_outdated_replica_and_a_failed_check_are_named(cluster: FakeCluster) -> None:
+    sid, nodes = "drbd:r0", ("node1", "node2", "node3")
+    record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
+    cluster.put(RESOURCES, {sid: {"node": "node1", "state": "started"}})
+    cluster.put(STATUS, {"nodes": dict.fromkeys(nodes, "online"), "services": {sid: record}, "replicas": {sid: [sid]}})
+    cluster.put(RULES, {"uplink": {"type": "node-check", "resources": [sid], "check": {"command": "true"}}})
+    cluster.put(f"replica/record/{sid}", {"current": ["node1", "node3"]})
+    for node, state in zip(nodes, ("passing", "passing", "failing"), strict=True):
+        cluster.put(f"checks/{node}", {"uplink": {"state": state, "reason": "exit code 1"}})
+    reasons = json.loads(cluster.run("plan", "node-down", "node1", "--json").stdout)["failed_checks"][sid]
+    assert "replica" in reasons
+    assert "uplink" in reasons
