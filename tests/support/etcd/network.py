@@ -78,6 +78,10 @@ class Network:
         """Drop all packets to a TCP port of ``receiver``."""
         self._filter(receiver, [f"tcp dport {port} drop"])
 
+    def drop_data(self, receiver: int) -> None:
+        """Drop the TCP segments to ``receiver`` that are longer than a SYN: connections open, but deliver nothing."""
+        self._filter(receiver, ["ip protocol tcp ip length > 60 drop"])
+
     def lose_packets(self, percent: int) -> None:
         """Drop that share of the packets between the namespaces, at random."""
         for receiver in range(len(self.names)):

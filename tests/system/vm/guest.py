@@ -36,7 +36,7 @@ MODULES = {
 """The kernel's modules for each watchdog, in the order in which they are loaded."""
 DISK_MODULES = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4")
 NETWORK_MODULES = ("virtio_net", "tcp_diag", "nfsv4")
-STORAGE_MODULES = ("dm_multipath", "dm_round_robin", "dm_delay", "loop", "nbd")
+STORAGE_MODULES = ("dm_multipath", "dm_round_robin", "dm_delay", "loop", "nbd", "crc32c_generic", "rbd")
 DISK = "/dev/vda"
 SETTIMEOUT = 0xC0045706
 FINIT_MODULE = 313  # the system call's number on x86-64

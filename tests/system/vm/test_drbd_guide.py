@@ -40,6 +40,7 @@ class Shop(Client):
             return links == ["connected"] * 2 and status.services[GROUP].running
 
         wait_for("two current replicas", is_settled)
+        self.lab.end_closed_connections()
         return max(self.lab.servers, key=lambda server: len(server.holds))
 
     def check(self) -> Server:
@@ -186,6 +187,8 @@ def test_new_disk(shop: Shop) -> None:
     secondary.run("blockdev --flushbufs /dev/ubdb")
     shop.lab.type_step(2, [secondary])
     shop.wait_for_rows(shop.lab.get_peer(secondary))
+    # The status may still have the report about the former disk.
+    wait_for("the resync", lambda: secondary.run("drbdadm dstate shop").startswith("UpToDate/"))
     shop.settle()
     secondary.run(f"hacore relocate {GROUP} {secondary.name} --wait 300")
     assert shop.check() is secondary

@@ -6,6 +6,7 @@ Each test also lets the write arrive, or shows that it cannot, so that the write
 from __future__ import annotations
 
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -37,7 +38,7 @@ pytestmark = [
 ]
 
 GUEST, SERVER = 0, 1
-SHORT_WAIT_S, NBD_PORT = 5, 10809
+SHORT_WAIT_S, NBD_PORT, CEPH_PORT = 5, 10809, 6789
 IO_URING, BUFFERED, DIRECT = "-t none -i io_uring", "-t unsafe", "-t none"
 """Options of qemu-io."""
 
@@ -178,6 +179,25 @@ def test_write_that_nbd_has_given_up_is_discarded(lab: Lab, *, is_observed: bool
     lab.network.heal()
     lab.machine.await_connections(NBD_PORT, "closed")
     assert lab.disk.read_letter() == stored
+
+
+def test_connection_that_a_driver_has_closed_is_aborted(lab: Lab) -> None:
+    """The kernel never repeats the data of such a connection, so it does not end by itself, even with a network."""
+    listen = f"import socket, sys; kept = socket.create_server(('', {CEPH_PORT})); print(flush=True); sys.stdin.read()"
+    command = [*lab.network.command_prefix(SERVER), sys.executable, "-c", listen]
+    image = f"{lab.network.address(SERVER)}:{CEPH_PORT} name=admin,mount_timeout=2 pool image"
+    # In FIN-WAIT-1, with more to send than the FIN.
+    count_closing = f"grep ':{CEPH_PORT:04X} 04 ' /proc/net/tcp | grep -vc ' 04 00000001:' || true"
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        assert server.stdout
+        server.stdout.readline()
+        lab.network.drop_data(SERVER)
+        # An attempt may time out before the driver has sent anything.
+        lab.run(f"while [ $({count_closing}) = 0 ]; do ! echo {image} >/sys/bus/rbd/add_single_major; sleep 2; done")
+        lab.network.heal()
+        assert lab.run(f"sleep 20; {count_closing}") != "0"
+        assert lab.observe(SHORT_WAIT_S) == ""
+        assert lab.run(count_closing) == "0"
 
 
 def test_harmless_disks_are_not_reported(lab: Lab) -> None:
