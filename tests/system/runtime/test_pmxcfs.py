@@ -64,9 +64,9 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
 
 OWN_MOUNT_SCRIPT = f"""
 import os
-from hacore.drivers.stores import pmxcfs_client
-spawn, node = pmxcfs_client._spawn, "/pve" + os.environ.get("{NODE_VARIABLE}", "1")[-1]
-pmxcfs_client._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1", node), *pipes)
+from hacore.drivers.stores import pmxcfs
+spawn, node = pmxcfs._spawn, "/pve" + os.environ.get("{NODE_VARIABLE}", "1")[-1]
+pmxcfs._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1", node), *pipes)
 """
 """Gives each node of a local cluster its own pmxcfs, although they share one hacore.toml."""
 
