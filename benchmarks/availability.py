@@ -364,7 +364,7 @@ def format_number(number: float) -> str:
     """Return a number with one decimal, or with none if it is large or whole; "" for one that is missing."""
     if isnan(number):
         return ""
-    return f"{number:,.0f}" if number >= 100 or number == int(number) else f"{number:.1f}"  # noqa: PLR2004
+    return f"{number:,.0f}" if number >= 100 or number == int(number) else f"{number:.1f}"  # noqa: PLR2004 - three digits
 
 
 def format_row(name: str, before: Result, now: Results) -> str:

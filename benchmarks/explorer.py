@@ -17,6 +17,7 @@ import resource
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -74,7 +75,7 @@ def compare(rounds: int) -> list[Measurement]:
     ground = GroundModel(model)
     results = []
     for _ in range(rounds):
-        results += [measure(engine, lambda engine=engine: run_explorer(ground, engine)) for engine in ("c", "numpy")]  # type: ignore[misc]
+        results += [measure(engine, partial(run_explorer, ground, engine)) for engine in ("c", "numpy")]
     results.append(measure("tlc", lambda: run_tlc(model, ground)))
     if len({result.distinct for result in results}) > 1:
         raise SystemExit(f"the numbers of states differ: {results}")

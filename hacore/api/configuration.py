@@ -37,6 +37,7 @@ from hacore.documents.rules import (
     Rules,
     compile_rules,
     drop_services,
+    find_newly_ignored,
     list_named_nodes,
     list_named_services,
     rules_of,
@@ -250,10 +251,7 @@ def write_configuration(
         attempts.append(Revision(snapshot, revision.old, revision.new, tuple(machine.run(revision))))
         return _find_writes(revision.old, revision.new)
 
-    if dry_run:
-        attempt(read(cluster.store))
-    else:
-        update_all(cluster.store, attempt, READ_KEYS)
+    update_all(cluster.store, attempt, READ_KEYS, dry_run=dry_run)
     return attempts[-1]
 
 
@@ -321,9 +319,9 @@ def check_rules_are_followed(revision: Revision, locate: Locator = _without_plac
     if revision.new.rules == revision.old.rules:
         return
     new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
-    ignored_before = compile_rules(revision.old.rules, nodes).infeasible.keys() - new_rules.keys()
-    ignored = compile_rules(revision.new.rules, nodes).infeasible
-    reasons = {id_: found for id_, found in sorted(ignored.items()) if id_ not in ignored_before}
+    before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.new.rules, nodes)
+    ignored = after.infeasible
+    reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
     if not reasons:
         return
     # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.

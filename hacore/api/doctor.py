@@ -88,6 +88,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
     yield from machine_checks.check_watchdog(directory)
     yield from machine_checks.check_clock()
     yield machine_checks.check_control_groups(directory, node)
+    yield from machine_checks.check_connection_aborts()
     yield from machine_checks.check_unit(directory, node)
 
 

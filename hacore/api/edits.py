@@ -272,9 +272,7 @@ def _warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Conditio
             codes.append(WarningCode.STOP_QUEUED)
         if sid in newly_managed or (sid in redefined and _is_search_needed(revision.snapshot, sid, new[sid])):
             codes.append(WarningCode.NODES_UNCHECKED)
-    found = find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice)
-    # The master's record of a conflict is about the former definition. The new one has passed the same check.
-    return tuple(it for it in found if not (it.code is WarningCode.SERVICE_CONFLICT and it.subject in redefined))
+    return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice, redefined)
 
 
 def _is_search_needed(snapshot: Snapshot, sid: str, new: Resource) -> bool:

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from hacore import __version__
@@ -20,6 +21,7 @@ from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
+from hacore.linux.netlink import can_abort_connections
 from hacore.protocol.durations import Timing
 
 MIN_FREE_MIB = 200
@@ -137,6 +139,15 @@ def check_control_groups(directory: Path, node: str) -> Finding:
         as_root = "run `hacore node` as root; in a container, make /sys/fs/cgroup writable"
         return warn(Code.GROUPS_UNAVAILABLE, text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
     return ok("groups", "each service has a control group of its own")
+
+
+def check_connection_aborts() -> Iterator[Finding]:
+    """Check that a stop can discard the unsent data of closed TCP connections. Only root can find that out."""
+    with suppress(OSError):
+        if not can_abort_connections():
+            text = "the kernel cannot abort TCP connections, so after an outage of storage every stop may fail"
+            fix = "boot a kernel with CONFIG_INET_DIAG_DESTROY and the module tcp_diag, such as Debian's"
+            yield warn(Code.KERNEL_NO_TCP_ABORT, text, fix)
 
 
 def check_unit(directory: Path, node: str) -> Iterator[Finding]:

@@ -64,7 +64,7 @@ def members(cluster: StoreConnection) -> list[str]:
     return members_of(read(cluster.store))
 
 
-def add_member(cluster: StoreConnection, node: str) -> Membership:
+def add_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
     """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
     from hacore.api.store_checks import check_corosync
 
@@ -76,10 +76,10 @@ def add_member(cluster: StoreConnection, node: str) -> Membership:
             raise RefusedError(f"{node} is already a node of this cluster")
         return [*members_of(snapshot), node]
 
-    return Membership(update(cluster.store, MEMBERS, change), warnings)
+    return Membership(update(cluster.store, MEMBERS, change, dry_run=dry_run), warnings)
 
 
-def remove_member(cluster: StoreConnection, node: str) -> Membership:
+def remove_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
     """Remove a node. Raises RefusedError while services may run on it, or if that would switch off a rule."""
 
     def change(snapshot: Snapshot) -> list[str]:
@@ -88,7 +88,7 @@ def remove_member(cluster: StoreConnection, node: str) -> Membership:
         return [member for member in members_of(snapshot) if member != node]
 
     depends_on = (RESOURCES, RULES, STATUS, agent_lock_key(node))
-    return Membership(update(cluster.store, MEMBERS, change, depends_on))
+    return Membership(update(cluster.store, MEMBERS, change, depends_on, dry_run=dry_run))
 
 
 def check_member(cluster: StoreConnection, node: str) -> None:

@@ -39,7 +39,8 @@ class Documents:
     """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
 
     Methods raise NotFoundError if there is no such document or part. Changes raise InvalidInputError if another part
-    would become invalid, and RefusedError if the other methods of the API would refuse the change, too.
+    would become invalid, and RefusedError if the other methods of the API would refuse the change, too. With
+    ``dry_run``, they make only these checks.
     """
 
     def __init__(self, store: Store) -> None:
@@ -54,11 +55,11 @@ class Documents:
         document = _get_document(read_unchecked(self._store), key)
         return get_part(document if secrets else mask_document(key, document), path)
 
-    def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
+    def delete(self, key: str, path: tuple[str, ...] = (), *, dry_run: bool = False) -> None:
         """Delete a document or a part of it."""
-        self.replace(key, path, REMOVED)
+        self.replace(key, path, REMOVED, dry_run=dry_run)
 
-    def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
+    def replace(self, key: str, path: tuple[str, ...], value: JSON, *, dry_run: bool = False) -> None:
         """Replace a document or a part of it."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
@@ -77,6 +78,8 @@ class Documents:
             if key == RULES:
                 old = Configuration.from_snapshot(before)
                 check_rules_are_followed(Revision(before, old, old._replace(rules=rules_of(after))))
+        if dry_run:
+            return
         answer = commit_change(self._store, seen, {key: new})
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(

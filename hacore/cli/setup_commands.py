@@ -26,7 +26,7 @@ from hacore.api.watchdog_checks import (
     run_reset_test,
 )
 from hacore.cli.api_calls import open_cluster
-from hacore.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.status_commands import print_warnings
 from hacore.documents.schema import check_node
@@ -130,20 +130,22 @@ def member() -> None:
 
 @member.command()
 @click.argument("node")
-def add(node: str) -> None:
+@dry_run_option
+def add(node: str, dry_run: bool) -> None:
     """Add NODE to the cluster. Start hacore on it afterwards.
 
     On pmxcfs, join the Proxmox VE cluster first. corosync's timeouts grow with each node, and this command refuses a
     timing that has become too short for them.
     """
-    print_membership(open_cluster().add_member(node))
+    print_membership(open_cluster().add_member(node, dry_run=dry_run), dry_run=dry_run)
 
 
 @member.command()
 @click.argument("node")
-def remove(node: str) -> None:
+@dry_run_option
+def remove(node: str, dry_run: bool) -> None:
     """Remove NODE from the cluster. This is refused while services may run on it."""
-    print_membership(open_cluster().remove_member(node))
+    print_membership(open_cluster().remove_member(node, dry_run=dry_run), dry_run=dry_run)
 
 
 @member.command(short_help="Make this machine NODE, in place of one that is off.")
@@ -187,11 +189,13 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
     click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
 
 
-def print_membership(membership: Membership, as_json: bool = False) -> None:
+def print_membership(membership: Membership, as_json: bool = False, *, dry_run: bool = False) -> None:
     if not as_json:
         print_warnings(membership.warnings)
     answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
-    print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)
+    nodes = ", ".join(membership.nodes)
+    text = f"the cluster would have the nodes {nodes}; nothing was written" if dry_run else f"cluster nodes: {nodes}"
+    print_answer(answer, [text], as_json)
 
 
 CREATE_HELP = """\

@@ -266,6 +266,11 @@ class CompiledRules:
 NO_RULES = CompiledRules()
 
 
+def find_newly_ignored(before: CompiledRules, after: CompiledRules) -> dict[str, list[str]]:
+    """Return the rules that cannot be followed after a change, but could before, in order and with the reasons."""
+    return {id_: reasons for id_, reasons in sorted(after.infeasible.items()) if id_ not in before.infeasible}
+
+
 def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
     """Compile the rules for a cluster of these nodes. Takes time linear in the size of the rules."""
     enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, set(nodes))

@@ -306,10 +306,13 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
     return general + own
 
 
-def find_request_warnings(view: ClusterView, advice: Mapping[str, Collection[WarningCode]]) -> tuple[Condition, ...]:
+def find_request_warnings(
+    view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
+) -> tuple[Condition, ...]:
     """Return the warnings about services whose configuration was just written.
 
-    ``advice`` has for each of these services the codes of the advice that matters for the request.
+    ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
+    those whose definition has changed.
     """
     is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
 
@@ -321,6 +324,8 @@ def find_request_warnings(view: ClusterView, advice: Mapping[str, Collection[War
             return False
         if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
             return view.resources[condition.subject].state != "disabled"
+        if code is WarningCode.SERVICE_CONFLICT:  # the master's record is about the former definition
+            return condition.subject not in redefined
         # No master can have processed a service that was just added.
         return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
 

@@ -65,6 +65,8 @@ class FindingCode(StrEnum):
     """Services cannot get control groups."""
     ISOLATION_RESETS = auto()
     """A service is declared safe to kill, but a finding vetoes that: its node is reset if it is isolated."""
+    KERNEL_NO_TCP_ABORT = auto()
+    """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
     LATENCY_LITTLE_HEADROOM = auto()
     """A write may exceed its timeout under load."""
     LATENCY_TOO_HIGH = auto()

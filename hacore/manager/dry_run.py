@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from msgspec.structs import replace as changed
 
 from hacore.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
-from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.rules import compile_rules, find_newly_ignored, rules_of
 from hacore.documents.schema import (
     RESOURCES,
     SETTINGS,
@@ -487,10 +487,9 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
     rules, members = rules_of(snapshot), members_of(snapshot)
-    ignored_before = compile_rules(rules, members).infeasible
-    ignored = compile_rules(rules, {*members} - {node}).infeasible
-    for id_ in sorted(ignored.keys() - ignored_before.keys()):
+    ignored = find_newly_ignored(compile_rules(rules, members), compile_rules(rules, {*members} - {node}))
+    for id_, reasons in ignored.items():
         raise RefusedError(
-            f"the removal of {node} would switch off rule {id_}, because {ignored[id_][0]}; add another node first, or "
+            f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "
             f"run `hacore rules remove {id_}`"
         )

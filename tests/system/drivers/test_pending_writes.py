@@ -120,6 +120,16 @@ def test_unsent_data_is_reported_without_root() -> None:
     assert server.recv(100) == b"write"
 
 
+@needs("ip")
+@in_own_namespaces
+def test_only_root_finds_out_whether_the_kernel_aborts_connections() -> None:
+    run_shell("ip link set lo up")
+    assert netlink.can_abort_connections()
+    os.seteuid(NOBODY_UID)
+    with pytest.raises(PermissionError):
+        netlink.can_abort_connections()
+
+
 @needs("nft")
 @in_own_namespaces
 def test_unsent_data_is_found_without_the_module_tcp_diag() -> None:

@@ -180,6 +180,10 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     primary.run(f"hacore set {GROUP} --health-member shop-db --no-healthcheck")
 
 
+def test_doctor_warns_that_this_kernel_aborts_no_connections(shop: Shop) -> None:
+    assert "kernel_no_tcp_abort" in shop.lab.alpha.try_run("hacore doctor --json")[1]
+
+
 def test_new_disk(shop: Shop) -> None:
     secondary = shop.lab.get_peer(shop.check())
     secondary.run("systemctl stop drbd@shop")

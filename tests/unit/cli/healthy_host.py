@@ -50,6 +50,7 @@ class HealthyHost:
         patch.setattr(machine_checks, "NEEDRESTART_DIR", path / "needrestart")
         patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
         patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
+        patch.setattr(machine_checks, "can_abort_connections", lambda: True)
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
         running = {"state": "started", "node": "node2", "request_id": "1", "running": True}

@@ -168,6 +168,10 @@ WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "groups_unavailable",
         lambda host: host.patch.setattr(machine_checks, "unavailable_reason", lambda _: "not mounted"),
     ),
+    "kernel that aborts no connections": (
+        "kernel_no_tcp_abort",
+        lambda host: host.patch.setattr(machine_checks, "can_abort_connections", lambda: False),
+    ),
     "needrestart may restart it": ("unit_needrestart", lambda host: (host.path / "needrestart").mkdir()),
     "old version running": (
         "version_differs",
