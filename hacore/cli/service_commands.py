@@ -404,10 +404,11 @@ HELP = """Show the last output of a service on this machine; in a local cluster,
 \b
   proc           its standard output and standard error
   unit           its journal
+  ocf            the output of its agent, without successful or repeated monitors
   container      the output of its containers, from the journal
   libvirt        the log of its QEMU
   group          the output of all its members; name a member to see only its output
-  other types    hacore's journal entries about it, which include the errors of its agent
+  other types    hacore's journal entries about it, which include its errors
 
 Logs stay on the node that wrote them. If the service is on another node, the command names that node.
 

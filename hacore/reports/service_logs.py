@@ -1,4 +1,4 @@
-"""Limits the size of the logs of ``proc`` services, so that a talkative service cannot fill the disk.
+"""Limits the size of the logs of ``proc`` and ``ocf`` services, so that a talkative one cannot fill the disk.
 
 A service has its log open for appending. When the log is too long, its end is copied to ``SID.log.1`` and the log is
 emptied in place, so the service continues at the new end. Lines that are written between these two steps are lost.

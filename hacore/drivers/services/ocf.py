@@ -19,13 +19,14 @@ from __future__ import annotations
 import errno
 import os
 import re
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from posixpath import normpath
-from typing import Annotated, ClassVar, Literal, TypeAlias
+from typing import Annotated, BinaryIO, ClassVar, Literal, TypeAlias
 from xml.etree import ElementTree
 
 from msgspec import Meta, field
@@ -33,12 +34,13 @@ from msgspec import Meta, field
 from hacore.drivers.services import footprint, held_resources, starters
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.drivers.services.service_processes import ServiceProcesses, service_file
 from hacore.drivers.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Unknown
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
+from hacore.linux.file_access import open_private
 from hacore.operations.driver import (
     Config,
     Containment,
@@ -165,7 +167,7 @@ ERROR_MEANINGS = {
     2: "bad parameters",
     3: "not implemented",
     4: "not permitted",
-    NOT_INSTALLED: "a required program is not installed on this node",
+    NOT_INSTALLED: "something that the agent needs is missing on this node",
     6: "bad configuration",
 }
 """The meaning of exit codes that do not report the service's state."""
@@ -246,6 +248,10 @@ class OcfDriver(Inspectable):
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
         with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
+
+    def find_output(self, sid: str, config: Config) -> Path:
+        """Return the log of the agent's actions. :mod:`hacore.reports.service_logs` limits its size."""
+        return service_file(self.home, sid, ".log")
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         return ServiceProcesses(self.home, sid).cgroup.path
@@ -422,7 +428,39 @@ class OcfDriver(Inspectable):
         with as_service_error(sid):
             variables |= processes.create_mark() if action == "start" else processes.read_mark()
             cgroup = processes.create_cgroup() if action == "start" else processes.cgroup.entrance
-        return run(sid, (str(agent), action), timeout_s, variables, cgroup, leaves_daemons=action == "start")
+        try:
+            result = run(sid, (str(agent), action), timeout_s, variables, cgroup, leaves_daemons=action == "start")
+        except HelperTimeoutError as problem:
+            self._log_action(sid, config, action, f"timed out after {timeout_s:g} s", problem)
+            raise
+        if action != "monitor" or not _is_routine_monitor(result):
+            self._log_action(sid, config, action, f"exit code {result.code}", result)
+        return result
+
+    def _log_action(
+        self, sid: str, config: Config, action: str, outcome: str, result: ProcessResult | HelperTimeoutError
+    ) -> None:
+        """Append the agent's output to the service's log, unless a monitor repeats the last entry."""
+        path, header = self.find_output(sid, config), f" {_agent_name(config)} {action}: {outcome}\n"
+        output = "".join(f"{text.rstrip()}\n" for text in (result.output, result.errors) if text.strip())
+        with suppress(OSError):  # a full disk must not change the result of an action
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with os.fdopen(open_private(path, os.O_RDWR | os.O_APPEND), "a+b") as log:
+                if action != "monitor" or not _is_last_entry(log, header, output):
+                    log.write((time.strftime("%Y-%m-%d %H:%M:%S") + header + output).encode())
+
+
+def _is_routine_monitor(result: ProcessResult) -> bool:
+    """Whether a monitor reports that the service runs, or reports without any output that it does not."""
+    return result.code in RUNNING_CODES or (result.code == NOT_RUNNING and not (result.output or result.errors))
+
+
+def _is_last_entry(log: BinaryIO, header: str, output: str) -> bool:
+    """Whether the log ends with this entry. Numbers in the output may differ, because agents print times and PIDs."""
+    tail_bytes = 2 * len((header + output).encode())
+    log.seek(max(0, log.seek(0, os.SEEK_END) - tail_bytes))
+    _, found, last_output = log.read().decode(errors="replace").rpartition(header)
+    return bool(found) and re.sub(r"\d", "", last_output) == re.sub(r"\d", "", output)
 
 
 def _observe_resource(sid: str, config: Config) -> list[HeldResource]:

@@ -224,6 +224,43 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeAgent:
     return FakeAgent(tmp_path / "ocf")
 
 
+def read_log(home: Path) -> str:
+    log = ocf.OcfDriver(home, "node1").find_output(SID, {})
+    assert isinstance(log, Path)
+    return log.read_text() if log.exists() else ""
+
+
+def test_log_has_the_whole_output_but_no_parameters(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
+    agent.write("echo checking; echo 'cannot create error.log' >&2; echo 'check your installation' >&2; exit 6")
+    with pytest.raises(ServiceError):
+        resource.start(SID, {**agent.config, "parameters": {"password": "5ecret"}})
+    header, *lines = read_log(tmp_path).splitlines()
+    assert header.endswith(" test:it validate-all: exit code 6")
+    assert lines == ["checking", "cannot create error.log", "check your installation"]
+    assert "5ecret" not in header
+
+
+def test_log_has_the_output_before_a_timeout(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
+    agent.write("echo connecting >&2; exec sleep 1000")
+    with pytest.raises(ServiceError):
+        resource.probe(SID, {**agent.config, "monitor_timeout_s": 0.3})
+    assert read_log(tmp_path).endswith("monitor: timed out after 0.3 s\nconnecting\n")
+
+
+def test_log_omits_successful_and_repeated_monitors(agent: FakeAgent, tmp_path: Path) -> None:
+    driver = ocf.OcfDriver(tmp_path, "node1")
+    for script in ("echo well", "exit 7", "echo no disk $$; exit 1", "echo no disk $$; exit 1", "echo ill; exit 1"):
+        agent.write(script)
+        driver.glance(SID, agent.config)
+    assert re.fullmatch(r".*monitor: exit code 1\nno disk \d+\n.*monitor: exit code 1\nill\n", read_log(tmp_path))
+
+
+def test_log_that_cannot_be_written_is_no_failure(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
+    ServiceProcesses(tmp_path, SID).file(".log").mkdir(parents=True)
+    agent.write("echo stopped; exit 7")
+    assert not resource.probe(SID, agent.config)
+
+
 def test_only_exit_code_7_means_not_running(resource: ServiceCalls, agent: FakeAgent) -> None:
     agent.write("exit $OCF_RESKEY_code")
     codes_by_answer: dict[object, list[int]] = {}
@@ -243,7 +280,7 @@ def test_only_exit_code_7_means_not_running(resource: ServiceCalls, agent: FakeA
     ("script", "message"),
     [
         ("echo 'it is ill' >&2; exit 1", r"the service has failed: it is ill \(exit code 1\)"),
-        ("exit 5", "a required program is not installed on this node: exit code 5"),
+        ("exit 5", "something that the agent needs is missing on this node: exit code 5"),
         ("kill -9 $$", "exit code -9"),
         ("exec sleep 1000", "it monitor' timed out after 0.3 s"),
     ],

@@ -161,7 +161,7 @@ def test_probe_errors_are_reported(node: WorkerNode) -> None:
     node.run_job("watch", 5, 1, 0)
     failures = node.problems()
     assert len(failures) == 2
-    assert "a required program is not installed on this node" in failures[0]
+    assert "something that the agent needs is missing on this node" in failures[0]
     assert "the service has failed" in failures[1]
 
 

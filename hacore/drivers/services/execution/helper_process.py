@@ -131,9 +131,9 @@ _OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDE
 class HelperTimeoutError(ServiceError):
     """A helper has not exited in time."""
 
-    def __init__(self, text: str, session: int = 0, output: str = "") -> None:
+    def __init__(self, text: str, session: int = 0, output: str = "", errors: str = "") -> None:
         super().__init__(text)
-        self.session, self.output = session, output
+        self.session, self.output, self.errors = session, output, errors
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +191,8 @@ def run(
         if not _read_until_exit(pidfd, received, timeout_s):
             _terminate(child.pid, pidfd, received)
             text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
-            raise HelperTimeoutError(text, child.pid, received[child.stdout].decode(errors="replace"))
+            output, errors = (data.decode(errors="replace") for data in received.values())
+            raise HelperTimeoutError(text, child.pid, output, errors)
         if kills_rest:
             with suppress(ProcessLookupError):
                 os.killpg(child.pid, signal.SIGKILL)
