@@ -97,8 +97,9 @@ def read_cluster_file(path: Path) -> ClusterFile:
             with locate(section, name):
                 encode_value("value", entry)  # TOML also has dates, NaN and NUL
     for place in find_masks(raw):
+        alternative = "" if place[-1] in {"command", "http"} else ', or { file = "/PATH" }'
         with locate(*place):
-            raise InvalidInputError(f'{MASK} stands for a hidden value; write the value, or {{ file = "/PATH" }}')
+            raise InvalidInputError(f"{MASK} stands for a hidden value; write the value{alternative}")
     return ClusterFile(
         _parse_machines(raw, "nodes"),
         _parse_machines(raw, "store_members") if "store_members" in raw else None,

@@ -31,7 +31,7 @@ from hacore.api.store_access import StoreConnection, describe_service, read, rea
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
 from hacore.documents.node_reports import describe_doubtful_start, sizes_of
-from hacore.documents.redaction import find_masks, mask_secrets
+from hacore.documents.redaction import find_masks, mask_secrets, refuse_masks
 from hacore.documents.rules import (
     Rule,
     Rules,
@@ -165,7 +165,7 @@ def export(cluster: StoreConnection, *, secrets: bool = False) -> Export:
     seen = read_valid(cluster)
     tables = to_tables(*Configuration.from_snapshot(seen))
     if not secrets:  # only within these, because a service or a rule may be named like a secret
-        checks = [rule["check"] for rule in tables["rules"].values() if "check" in rule]
+        checks = [rule for rule in tables["rules"].values() if "check" in rule]
         for entry in chain(tables["services"].values(), checks, *tables["fence_devices"].values()):
             entry.update(mask_secrets(entry))
     if any(service.memory for service in resources_of(seen).values()):
@@ -306,6 +306,7 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
             require_member(snapshot, node)
     for id_, rule in _find_new_rules(revision).items():
         with locate("rules", id_):
+            refuse_masks(dump(rule).get("check"), "check")
             for node in list_named_nodes(rule):
                 require_member(snapshot, node)
             for sid in list_named_services(rule):

@@ -15,7 +15,7 @@ from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.plan_commands import describe_moves, dump_plan, format_change, report_change
-from hacore.documents.redaction import MASK, is_secret, mask_document
+from hacore.documents.redaction import MASK, has_inline_secret, mask_document
 from hacore.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -131,8 +131,9 @@ def rules(ctx: click.Context, as_json: bool) -> None:
 
 
 def _describe(rule: Rule) -> str:
-    text = describe_rule(rule)
-    return f"{' '.join(rule.resources)} where {MASK} passes" if is_secret("", text) else text
+    if isinstance(rule, NodeCheck) and has_inline_secret(rule.check.command or rule.check.http):
+        return f"{' '.join(rule.resources)} where {MASK} passes"
+    return describe_rule(rule)
 
 
 def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
@@ -186,7 +187,7 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     rule = _make_rule(list(sids), **options)
     expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
     verb = "would add" if dry_run else "added"
-    click.echo(f"{verb} {id_}: {describe_rule(rule)}")
+    click.echo(f"{verb} {id_}: {_describe(rule)}")
     for line in describe_moves(expected):
         click.echo(line)
     for line in _format_infeasible(expected.infeasible):

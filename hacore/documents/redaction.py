@@ -32,11 +32,24 @@ _PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
 
-_SECRET_NAME = re.compile(
-    r"(pass|passwd|password|passphrase|pwd|secret|token|community|credentials?|(api|secret|private|shared|auth)_?key)\Z",
-    re.IGNORECASE,
+_CREDENTIAL_NAMES = (
+    r"(pass|passwd|password|passphrase|pwd|secret|token|community|credentials?"
+    r"|(api|secret|private|shared|auth)[_-]?key)"
 )
+_SECRET_NAME = re.compile(rf"{_CREDENTIAL_NAMES}\Z", re.IGNORECASE)
 _URL_PASSWORD = re.compile(r"://[^/@\s]*:[^/@\s]+@")
+_SECRET_PREFIXES = (
+    rf"(?i:{_CREDENTIAL_NAMES})[\"']?(=|: *)",
+    rf"(?<!\S)--(?!no-)[\w-]*{_CREDENTIAL_NAMES} +(?!-)",
+    r"(?i:[?&](key|auth|sig|signature|jwt)=)",
+    r"(?i:authorization: *(\w+ +|(?!\w+ ))|cookie: *[\w-]+=)",
+    r"\bcurl\b.* (-[a-zA-Z]*u *|--user +)[^\s:]+:",
+    r"\b(mysql|mariadb).* -p",
+    r"\b(redis|valkey)-cli\b.* -a +",
+)
+"""What precedes a secret in a command line or a URL."""
+_INLINE_SECRET = re.compile(rf"({'|'.join(_SECRET_PREFIXES)})(?!\"?[$`])\S")
+"""A value that the shell substitutes, such as "$(cat FILE)", is no secret."""
 
 R = TypeVar("R", bound=Request[Any])
 
@@ -169,7 +182,23 @@ def mask_secrets(value: JSON) -> JSON:
     masked = {name: MASK if is_secret(name, item) else mask_secrets(item) for name, item in value.items()}
     if "environment" in value:
         masked["environment"] = _mask_variables(value["environment"])
+    for name in masked.keys() & {"health", "check"}:
+        masked[name] = _mask_check(masked[name])
+    if isinstance(checks := masked.get("member_health"), dict):
+        masked["member_health"] = {member: _mask_check(check) for member, check in checks.items()}
     return masked
+
+
+def has_inline_secret(text: str) -> bool:
+    """Whether a command line or a URL contains a password or a token in one of the usual forms."""
+    return bool(_URL_PASSWORD.search(text) or _INLINE_SECRET.search(text))
+
+
+def _mask_check(check: JSON) -> JSON:
+    """Hide the whole command or URL if it contains a secret, so that :func:`find_masks` finds the mask."""
+    if not isinstance(check, dict):
+        return check
+    return check | {kind: MASK for kind in ("command", "http") if has_inline_secret(str(check.get(kind, "")))}
 
 
 def _mask_variables(variables: JSON) -> JSON:

@@ -206,6 +206,31 @@ def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write:
     assert "***" in cluster.run_refused("document", "set", "resources", masked)
 
 
+CHECK_RULE = '[rules.up]\ntype = "node-check"\nresources = ["proc:web"]\n'
+
+
+@pytest.mark.parametrize("check", ['http = "http://localhost/?token=5ecret"', 'command = "PGPASSWORD=5ecret psql"'])
+def test_secrets_in_checks_are_masked(cluster: FakeCluster, write: Write, check: str) -> None:
+    group = '[services."group:g"]\nconfig = { members = ["proc:db"], db.command = "db" }\n'
+    text = f"{WEB}health.{check}\n{group}member_health.db.{check}\n{CHECK_RULE}check.{check}\n"
+    outputs = [cluster.run_ok("apply", write(text))]
+    outputs += [cluster.run_ok(*words.split()) for words in ("config", "rules", "rules --json", "export")]
+    assert all("***" in output and "5ecret" not in output for output in outputs)
+    assert cluster.run_refused("apply", write(outputs[-1])).endswith("*** stands for a hidden value; write the value")
+    assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
+
+
+def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
+    assert "5ecret" not in cluster.run_ok("rules", "add", "a", "proc:web", "--check-cmd", "probe --token 5ecret")
+    assert "*** stands for" in cluster.run_refused("rules", "add", "b", "proc:web", "--check-cmd", "***")
+
+
+def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster, write: Write) -> None:
+    text = f'{WEB}health.http = "http://localhost/?full=1"\n{CHECK_RULE}check.command = "ping -c 1 192.0.2.1"\n'
+    cluster.run_ok("apply", write(text))
+    assert cluster.run_ok("apply", write(cluster.run_ok("export"))) == "no changes\n"
+
+
 SCHEMA_ERRORS = {
     "[service.x]": "service: unknown key; did you mean services?",
     "services = 1": "services: Expected `object`",

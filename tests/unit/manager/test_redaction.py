@@ -156,3 +156,28 @@ def test_operators_see_no_environment_and_no_passwords() -> None:
         "environment": {"A": "***", "B": {"file": "/b"}},
         "parameters": {"rep_password": "***", "port": 5432},
     }
+
+
+@pytest.mark.parametrize(
+    ("command", "is_masked"),
+    [
+        ("curl 'http://host/?a=1&access_token=x'", True),
+        ("curl http://host/?key=x", True),
+        ("curl -H 'Authorization: Bearer x' host", True),
+        ("curl -H 'X-Api-Key: x' host", True),
+        ("""curl -d '{"password": "x"}' host""", True),
+        ("curl -fsu admin:x host", True),
+        ("MYSQL_PWD='x' mysqladmin ping", True),
+        ("mysqladmin -uroot -px ping", True),
+        ("redis-cli -a x ping", True),
+        ("probe --password x", True),
+        ('PGPASSWORD="$(cat /etc/password)" psql -p5432', False),
+        ('curl -H "Authorization: Bearer $(cat /etc/token)" host', False),
+        ("probe --password-file /etc/password --port 1", False),
+        ("psql --no-password -c 'select 1'", False),
+        ("mysqladmin --protocol tcp ping", False),
+        ("grep -q app /etc/passwd && ping -a host", False),
+    ],
+)
+def test_checks_are_masked_only_with_a_secret(command: str, is_masked: bool) -> None:
+    assert (mask_secrets({"health": {"command": command}})["health"]["command"] == "***") == is_masked
