@@ -12,6 +12,7 @@ The daemons do not depend on these checks: see :mod:`hacore.manager.admission`.
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
@@ -283,6 +284,7 @@ def revise(snapshot: Snapshot, edit: Edit, locate: Locator = _without_place) -> 
     """Return the edit's result, with a node for each service, if it passes the checks that need no machine."""
     old = Configuration.from_snapshot(snapshot)
     revision = Revision(snapshot, old, place(snapshot, edit(snapshot, old)))
+    check_rule_ids(revision, locate)
     check_consistency(revision, locate)
     check_rules_are_followed(revision, locate)
     return revision
@@ -293,6 +295,14 @@ def place(snapshot: Snapshot, new: Configuration) -> Configuration:
     if all(resource.node for resource in new.services.values()):
         return new
     return new._replace(services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
+
+
+def check_rule_ids(revision: Revision, locate: Locator = _without_place) -> None:
+    """Raise InvalidInputError if the id of an added rule could not be read in a message."""
+    for id_ in sorted(revision.new.rules.keys() - revision.old.rules.keys()):
+        if not id_.strip() or any(unicodedata.category(character) == "Cc" for character in id_):
+            with locate("rules", id_):
+                raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
 
 
 def check_consistency(revision: Revision, locate: Locator) -> None:

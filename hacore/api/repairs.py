@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.api.arguments import check_arguments, require_member
-from hacore.api.configuration import Configuration, Revision, check_rules_are_followed
+from hacore.api.configuration import Configuration, Revision, check_rule_ids, check_rules_are_followed
 from hacore.api.store_access import StoreConnection, describe_service, read_unchecked, update
 from hacore.config.machine import load_config, state_path
 from hacore.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.documents.redaction import mask_document, refuse_masks
 from hacore.documents.rules import rules_of
-from hacore.documents.schema import NOT_RUNNING_STATES, RULES, STATUS, status_of
+from hacore.documents.schema import DYNAMIC_STATS, NOT_RUNNING_STATES, RULES, STATIC_STATS, STATUS, status_of
 from hacore.documents.validation import DocumentFilter, type_of
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
@@ -60,7 +60,7 @@ class Documents:
         self.replace(key, path, REMOVED, dry_run=dry_run)
 
     def replace(self, key: str, path: tuple[str, ...], value: JSON, *, dry_run: bool = False) -> None:
-        """Replace a document or a part of it."""
+        """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
         is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
@@ -68,8 +68,12 @@ class Documents:
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)
         seen = read_unchecked(self._store)
-        new = replace_part(_get_document(seen, key), path, value)
-        invalid_before = check_document(key, seen[key].value)
+        if key in {STATIC_STATS, DYNAMIC_STATS} and seen[key].revision == 0 and value is not REMOVED:
+            document: JSON = {}
+        else:
+            document = _get_document(seen, key)
+        new = replace_part(document, path, value)
+        invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
         if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
@@ -77,7 +81,9 @@ class Documents:
             check_change(before, after, describe_service)
             if key == RULES:
                 old = Configuration.from_snapshot(before)
-                check_rules_are_followed(Revision(before, old, old._replace(rules=rules_of(after))))
+                revision = Revision(before, old, old._replace(rules=rules_of(after)))
+                check_rule_ids(revision)
+                check_rules_are_followed(revision)
         if dry_run:
             return
         answer = commit_change(self._store, seen, {key: new})

@@ -43,6 +43,8 @@ COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_
 """The settings that are whole numbers of at least 1. All others are times in seconds."""
 MAX_VALUE = 1e6
 """Upper limit of every duration and count."""
+MIN_ROUND_S, MAX_ROUND_S = 0.01, 600.0
+"""With shorter rounds, the daemons would flood the store; with longer ones, a failover could take hours."""
 PRESETS: Mapping[str, Mapping[str, float]] = {
     "default": {"outage_s": 8.0, "pause_s": 3.0},
     "fast": {"outage_s": 0.0, "pause_s": 0.0},
@@ -271,6 +273,8 @@ class Timing:
             raise TimingError(f"{name} is {value:g}, but must be at least 0")
         if name not in _MAY_BE_ZERO and value <= 0:
             raise TimingError(f"{name} is {value:g}, but must be more than 0")
+        if name == "round_s" and not MIN_ROUND_S <= value <= MAX_ROUND_S:
+            raise TimingError(f"round_s is {value:g}, but must be from {MIN_ROUND_S:g} to {MAX_ROUND_S:g}")
         if name == "drift" and value >= 0.1:  # noqa: PLR2004 - a clock that wrong is broken
             raise TimingError(f"drift is {value:g}: a clock that runs wrong by a tenth cannot be used")
 

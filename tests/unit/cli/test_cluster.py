@@ -158,6 +158,8 @@ def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
         ("timing.round_s=1e999", "must be a number"),
         ("timing.round_s=NaN", "must be a number"),
         ("timing.round_s=-1", "must be more than 0"),
+        ("timing.round_s=1e-9", "round_s is 1e-09, but must be from 0.01 to 600"),
+        ("timing.round_s=86400", "must be from 0.01 to 600"),
         ("timing.idle_rounds=1.5", "must be a whole number"),
         (
             "timing.lock_ttl_s=1",

@@ -163,3 +163,12 @@ def test_number_that_cannot_be_stored_is_a_text(cluster: FakeCluster) -> None:
 def test_services_and_nodes_cannot_be_deleted_all_at_once(cluster: FakeCluster, key: str) -> None:
     cluster.write(**{RESOURCES: {"proc:a": resource("node1")}, STATUS: {"services": {"proc:a": RECORD}}})
     assert f"`hacore document set {key} VALUE`" in cluster.run_refused("document", "delete", key)
+
+
+@pytest.mark.parametrize(("key", "field"), [("stats/static", "maxmem"), ("stats/dynamic", "mem")])
+def test_statistics_can_be_created(cluster: FakeCluster, key: str, field: str) -> None:
+    assert "invalid" in cluster.run_refused("document", "set", key, "[]")
+    assert "there is no document" in cluster.run_refused("document", "delete", key)
+    value = {"nodes": {"node1": {field: 1024, field.replace("mem", "cpu"): 2}}}
+    cluster.run_ok("document", "set", key, json.dumps(value))
+    assert cluster.value(key) == value

@@ -157,3 +157,14 @@ def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster, tmp_path: 
     file = tmp_path / "cluster.toml"
     file.write_text('[rules.order]\ntype = "start-order"\nresources = ["proc:a"]\nafter = ["proc:a"]\n')
     assert "rule order would not be followed" in cluster.run_refused("apply", str(file))
+
+
+@pytest.mark.parametrize("id_", ["", " ", "a\nb", "a\x1b"])
+def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
+    rule = {"type": "node-avoidance", "resources": ["proc:web"], "nodes": ["node1"]}
+    cluster.put("rules", {})
+    assert "rule id" in cluster.run_refused("rules", "add", id_, "proc:web", "--avoid", "node1")
+    assert "rule id" in cluster.run_refused("document", "set", "rules", json.dumps({id_: rule}))
+    cluster.put("rules", {id_: rule})  # as an earlier version has accepted it
+    cluster.run_ok("rules", "add", "other", "proc:db", "--avoid", "node1")
+    cluster.run_ok("rules", "remove", id_)
