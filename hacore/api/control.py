@@ -15,7 +15,7 @@ from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.documents.validation import leave_out_invalid
-from hacore.errors import OperationFailedError, RefusedError, WaitTimeoutError
+from hacore.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.explain.conditions import Condition, WarningCode
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager import commands
@@ -26,6 +26,7 @@ from hacore.protocol.requests import Snapshot, Unavailable
 READ_INTERVAL_S = 3.0
 """The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
 POLL_INTERVAL_S = 0.05
+RETRY_INTERVAL_S = 0.5
 
 
 @check_arguments
@@ -63,6 +64,38 @@ def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], s
     def change(snapshot: Snapshot) -> Commands:
         return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
 
+    return _write_queue(cluster, change, goal)
+
+
+def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout_s: float) -> Operation:
+    """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
+    deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
+
+    def change(snapshot: Snapshot) -> Commands:
+        nonlocal may_be_queued
+        current = commands_of(snapshot)
+        may_be_queued = True
+        if current.queue and current.queue[-1].text == text:  # as after an attempt whose answer was lost
+            return current
+        return commands.append(current, text, time_of_day_s())
+
+    while True:
+        try:
+            return _write_queue(cluster, change, goal)
+        except StoreUnavailableError as problem:
+            if now_s() >= deadline_s:
+                if not may_be_queued:
+                    raise
+                advice = "the command may have been queued; see `hacore status`"
+                raise WaitTimeoutError(f"the store did not answer within {timeout_s:g} s; {advice}") from problem
+        if is_first_attempt:
+            cluster.on_progress("waiting for the store")
+        is_first_attempt = False
+        time.sleep(RETRY_INTERVAL_S)
+
+
+def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], goal: Goal) -> Operation:
+    """Change the queue, and return the operation for its last command."""
     queued = update(cluster.store, COMMANDS, change).queue[-1]
     advice = "the command remains in effect; see `hacore status`"
     return Operation(cluster, partial(command_progress, queued.id, goal), advice, command=queued)
@@ -210,18 +243,21 @@ def arm(cluster: StoreConnection) -> Operation:
     return queue_command(cluster, make_command, goals.arm_progress)
 
 
-def shutdown(cluster: StoreConnection) -> Operation:
+def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
     """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
 
     The services start again when hacore starts on any node, or after ``cancel_shutdown``.
+
+    While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
+    StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
     """
-    return queue_command(cluster, lambda _: "shutdown-cluster", goals.shutdown_progress)
+    return _queue_with_retries(cluster, "shutdown-cluster", goals.shutdown_progress, timeout_s)
 
 
-def cancel_shutdown(cluster: StoreConnection) -> Operation:
-    """End a ``shutdown``, if there is one; done when the master has requested the starts."""
-    return queue_command(
-        cluster, lambda _: "resume-cluster", lambda _: goals.Progress("the services may start again", True)
+def cancel_shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
+    """End a ``shutdown``, if there is one; done when the master has requested the starts. Retries as ``shutdown``."""
+    return _queue_with_retries(
+        cluster, "resume-cluster", lambda _: goals.Progress("the services may start again", True), timeout_s
     )
 
 

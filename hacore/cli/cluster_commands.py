@@ -22,6 +22,7 @@ from hacore.cli.plan_commands import report_change
 from hacore.documents.redaction import mask_secrets
 from hacore.documents.schema import CLUSTER_SETTINGS, Secret, dump
 from hacore.errors import OperationFailedError, WaitTimeoutError
+from hacore.linux.clock import now_s
 from hacore.protocol.durations import SAFETY_INEQUALITY, Timing
 
 
@@ -174,7 +175,7 @@ EXIT_INCOMPLETE = 3
     default=600,
     show_default=True,
     metavar="SECONDS",
-    help="Wait up to SECONDS. The stops continue afterwards.",
+    help="Wait up to SECONDS, also for the store. The stops continue afterwards.",
 )
 @click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
 @json_option
@@ -190,12 +191,14 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool, as_json: bool) 
       hacore shutdown --timeout 240; systemctl poweroff
       hacore shutdown --cancel
 
-    Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 requested, but not done: a
-    service may still run.
+    Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 not done, but the request may
+    be in effect: a service may still run.
     """
-    cluster, problem = open_cluster(), None
+    cluster, problem, began_s = open_cluster(), None, now_s()
+    request = cluster.cancel_shutdown if cancel else cluster.shutdown
     try:
-        (cluster.cancel_shutdown() if cancel else cluster.shutdown()).wait(timeout_s)
+        operation = request(timeout_s=timeout_s)
+        operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
     except (OperationFailedError, WaitTimeoutError) as error:
         problem = str(error)
         click.echo(f"hacore: {problem}", err=True)

@@ -6,7 +6,8 @@ import pytest
 
 from hacore.api.goals import disarm_progress
 from hacore.documents.schema import Disarm, ServiceRecord, Status, dump
-from hacore.protocol.requests import Document, Snapshot
+from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.protocol.requests import JSON, Document, Snapshot, Unavailable
 from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
 
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
@@ -182,3 +183,47 @@ def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> No
     assert (result.exit_code, json.loads(result.stdout)["done"]) == (3, False)
     assert "no master is elected" in result.stderr
     assert cluster.queued_commands() == ["shutdown-cluster"]
+
+
+OUTAGE = Unavailable("no leader")
+
+
+def test_shutdown_outlasts_an_outage_of_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def end_outage() -> None:
+        monkeypatch.undo()
+        cluster.run_round({}, frozenset({"node1"}))
+
+    with cluster.run_master(), cluster.replace_sleep(end_outage):
+        monkeypatch.setattr(SqliteStore, "read", lambda *_: OUTAGE)
+        result = cluster.run("shutdown", "--timeout", "60")
+    assert result.exit_code == 0, result.output
+    assert cluster.value(STATUS)["shutdown"]
+
+
+@pytest.mark.parametrize(("words", "text"), [((), "shutdown-cluster"), (("--cancel",), "resume-cluster")])
+def test_shutdown_is_queued_once_if_the_answer_is_lost(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...], text: str
+) -> None:
+    transact = SqliteStore.transact
+
+    def lose_answer(store: SqliteStore, checks: dict[str, int], writes: dict[str, JSON]) -> Unavailable:
+        transact(store, checks, writes)
+        return OUTAGE
+
+    monkeypatch.setattr(SqliteStore, "transact", lose_answer)
+    with cluster.replace_sleep(monkeypatch.undo):
+        result = cluster.run("shutdown", "--timeout", "2", *words)
+    assert "no master is elected" in result.stderr
+    assert cluster.queued_commands() == [text]
+
+
+@pytest.mark.parametrize(
+    ("call", "code", "text"), [("read", 1, "nothing was changed"), ("transact", 3, "may have been queued")]
+)
+def test_shutdown_gives_up_at_its_timeout(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, call: str, code: int, text: str
+) -> None:
+    monkeypatch.setattr(SqliteStore, call, lambda *_: OUTAGE)
+    with cluster.replace_sleep(lambda: None):
+        result = cluster.run("shutdown", "--timeout", "3")
+    assert (result.exit_code, text in result.stderr.splitlines()[-1]) == (code, True)
