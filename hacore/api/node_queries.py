@@ -23,8 +23,9 @@ from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Snapshot
 
 OUTAGE_WARNING = (
-    "the store does not answer, so nothing is moved or recovered; a node kills its services unless all nodes that "
-    "were online extend its lease, so do not stop any node; run `hacore doctor`"
+    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node without "
+    "the store kills its services unless all nodes that were online extend its lease, so do not stop any node; run "
+    "`hacore status` on another node, and `hacore doctor`"
 )
 
 

@@ -127,7 +127,9 @@ def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[C
     if not health or not health.has_quorum_without(()) or health.has_quorum_without(own):
         return ()
     down = ", ".join(member.name for member in members if member.problem)
-    cause = f"its member {down} is down" if down else f"it has only {len(members)} of 3 members"
+    cause = (
+        f"its member {down} fails its check from this machine" if down else f"it has only {len(members)} of 3 members"
+    )
     effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
     text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
     return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)

@@ -80,7 +80,10 @@ def check_endpoints(directory: Path) -> Iterator[Finding]:
     engine = load_config(directory).store
     if not isinstance(engine, EtcdBackend):
         return
-    fix = "fix this etcd member: losing one more may cost you the quorum (systemctl status etcd)"
+    fix = (
+        "if this etcd member is down (systemctl status etcd), losing one more may cost you the quorum; if it runs, "
+        "check the network from this machine, including its MTU"
+    )
     with connect_store(directory) as store:
         health = read_health(store)
     members = health.members if health else ()

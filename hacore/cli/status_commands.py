@@ -108,7 +108,10 @@ def _format_outage(peers: Mapping[str, PeerStatus]) -> list[str]:
     for node, peer in peers.items():
         reach = "reachable" if peer.addresses else "unreachable"
         extenders = ", ".join(peer.extended_by)
-        lease = f"lease extended by {extenders}" if extenders else "no lease: no guarded service runs"
+        if extenders:
+            lease = f"lease extended by {extenders}"
+        else:  # a node that reaches the store needs no extension
+            lease = "no extension of its lease seen; its services may be running"
         rows.append(("node", node, reach, lease))
     return [*format_columns([("warning", OUTAGE_WARNING)]), *format_columns(rows)]
 

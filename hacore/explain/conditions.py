@@ -389,12 +389,15 @@ def _check_rules(view: ClusterView) -> Iterator[Condition]:
 def _check_etcd(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
     """Yield the conditions of etcd's members and certificates."""
     working = [member.name for member in health.members if not member.problem]
-    needs_all = bool(working) and not health.has_quorum_without(working[:1])
-    effect = f"; the quorum needs all of {', '.join(working)}, so stop none of them" if needs_all else ""
+    effect, remedy = "", "see `systemctl status etcd` there"
+    if not health.has_quorum_without(()):  # the store has answered, so a majority was working
+        remedy += "; if etcd runs, check the network from this machine, including its MTU"
+    elif not health.has_quorum_without(working[:1]):
+        effect = f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
     for member in health.members:
         if member.problem:
-            problem = f"etcd's member {member.name} is down ({member.problem}){effect}"
-            yield Condition(WarningCode.ETCD_MEMBER_DOWN, member.name, problem, "see `systemctl status etcd` there")
+            problem = f"etcd's member {member.name} fails its check from this machine ({member.problem}){effect}"
+            yield Condition(WarningCode.ETCD_MEMBER_DOWN, member.name, problem, remedy)
     for subject, expiry_s in health.expiry_s.items():
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:

@@ -122,7 +122,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     # etcd starts although its address is late.
     address = "10.0.0.3/24 dev eth0"
     cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
-    assert "etcd's member gamma is down" in cluster.run_ok("alpha", "hacore status")
+    assert "etcd's member gamma fails its check from this machine" in cluster.run_ok("alpha", "hacore status")
     assert "etcd needs beta for its quorum" in cluster.run("alpha", "hacore plan node-down beta").stdout
     fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
     metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {fetch}")

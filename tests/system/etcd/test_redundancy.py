@@ -53,7 +53,7 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
 
     assert run(tmp_path, "add proc:web --node m0 --command true").exit_code == 0
     for node in ("m0", "beta"):
-        warning = f"etcd needs {node} for its quorum, because its member m2 is down"
+        warning = f"etcd needs {node} for its quorum, because its member m2 fails its check from this machine"
         failure = run(tmp_path, f"plan node-down {node}")
         assert (failure.exit_code, warning in failure.stdout, "recovered from" in failure.stdout) == (1, True, False)
         assert warning in run(tmp_path, f"plan node-maintenance {node}").stdout

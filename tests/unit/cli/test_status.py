@@ -11,11 +11,14 @@ import pytest
 
 from hacore.api import status_reader
 from hacore.api.cluster import Cluster
+from hacore.api.node_queries import PeerStatus
 from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
+from hacore.drivers.stores.etcd_admin import EtcdHealth, EtcdMemberHealth
+from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.explain.conditions import format_age
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.protocol.requests import Problem
+from hacore.protocol.requests import Problem, Unavailable
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
 
 RECORDS: dict[str, dict[str, Any]] = {
@@ -461,3 +464,27 @@ def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeC
     assert [node["state"] for node in cluster.run_json("status")["nodes"].values()] == ["online", "unknown", None]
     cluster.put(RESOURCES, {"proc:web": resource("node1")})
     assert cluster.run_json("status")["nodes"]["node1"]["state"] is None
+
+
+def test_services_are_unknown_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other nodes may reach the store, and then need no extension of their leases."""
+    monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
+    monkeypatch.setattr("hacore.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, ["10.0.0.2"], [])})
+    warning, node = (" ".join(line.split()) for line in cluster.run("status").stdout.splitlines())
+    assert warning.startswith("warning the store does not answer this machine, so the states of services are unknown")
+    assert node == "node node2 reachable no extension of its lease seen; its services may be running"
+
+
+@pytest.mark.parametrize(
+    ("problems", "effect"),
+    [(("", "", "timed out"), "if it is down, the quorum needs all of m0, m1"), (("", "timed out", "timed out"), "MTU")],
+)
+def test_etcd_member_that_does_not_answer_may_be_working(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, problems: tuple[str, ...], effect: str
+) -> None:
+    members = [EtcdMemberHealth(f"m{number}", "", problem) for number, problem in enumerate(problems)]
+    monkeypatch.setattr(status_reader, "read_health", lambda _: EtcdHealth(members, {}))
+    output = cluster.run_ok("status")
+    assert "etcd's member m2 fails its check from this machine (timed out)" in output
+    assert effect in output
+    assert "needs all of m0, so" not in output
