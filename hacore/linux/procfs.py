@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ctypes
 
-# ruff: noqa: PTH115, PTH123, PTH208 -- one scan reads thousands of files, and pathlib would take most of the time
+# ruff: noqa: PTH115, PTH208 -- one scan reads thousands of files, and pathlib would take most of the time
 import errno
 import os
 import re
@@ -17,7 +17,7 @@ import signal
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 
 from hacore.linux.clock import now_s
@@ -50,6 +50,7 @@ def _call_kernel(*arguments: int) -> int:
     return result
 
 
+READ_BYTES = 65536
 GONE_ERRORS = (FileNotFoundError, ProcessLookupError)
 
 _PF_KTHREAD = 0x00200000  # include/linux/sched.h
@@ -207,9 +208,13 @@ def children(pid: int) -> Iterator[int]:
 
 def read_file(path: str) -> bytes | None:
     """Return the content of a file in /proc; None if its process is gone or this user may not read it."""
+    # A file object needs twice as many system calls, each of which hands the interpreter to another thread.
     try:
-        with open(path, "rb", buffering=0) as file:
-            return file.read()
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            return b"".join(iter(partial(os.read, descriptor, READ_BYTES), b""))
+        finally:
+            os.close(descriptor)
     except (*GONE_ERRORS, PermissionError):
         return None
 

@@ -219,11 +219,7 @@ class ServiceProcesses:
 
     def _freeze(self, processes: list[Process]) -> list[Process]:
         """Send SIGSTOP to the processes until no new ones appear, because one may fork between two scans."""
-        for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
-            # A process that keeps forking and exiting is gone before a scan has finished: stop it as soon as it is
-            # found. It is among the newest.
-            if self._find_own_pids(ProcessTable(MARK_VARIABLE, [process])):
-                procfs.send_signal(process, signal.SIGSTOP)
+        self._freeze_newest()
         stopped: set[Process] = set()
         for _ in range(20):
             unstopped = set(processes) - stopped
@@ -234,6 +230,15 @@ class ServiceProcesses:
             stopped |= unstopped
             processes = self.find()
         return list(stopped)
+
+    def _freeze_newest(self) -> None:
+        """Send SIGSTOP to each of the newest processes that has the mark, as soon as it is found."""
+        # A process that keeps forking and exiting is gone before a scan has finished. It is among the newest.
+        mark = os.fsencode(f"{MARK_VARIABLE}={self.read_mark().get(MARK_VARIABLE, '')}")
+        for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
+            is_marked = process_search.with_environment([process], mark)  # the cheap test first: most have no mark
+            if is_marked and self._find_own_pids(ProcessTable(MARK_VARIABLE, [process])):
+                procfs.send_signal(process, signal.SIGSTOP)
 
 
 def describe(processes: Collection[Process]) -> str:
