@@ -38,8 +38,8 @@ from hacore.documents.schema import (
 )
 from hacore.drivers.services import describe_service
 from hacore.lab.pve.lockstep_simulator import LockstepSimulator
-from hacore.lab.sim.event_log import first_difference
 from hacore.lab.sim.scenario_format import read_scenario
+from hacore.lab.sim.simulator_core import first_difference
 from hacore.manager.decision_cache import DecisionCache
 from hacore.manager.dry_run import simulate_round
 from hacore.manager.round_state import NodeObservations

@@ -252,6 +252,7 @@ ServiceRows == {
   <<"service.request_stop.wait", "request_stop", "request_stop", "">>,
   <<"service.stopped.follow", "stopped", "new", "">>,
   <<"service.stopped.configured_elsewhere", "stopped", "stopped", "">>,
+  <<"service.stopped.disarm_lost", "stopped", "stopped", "">>,
   <<"service.stopped.disarm", "stopped", "freeze", "">>,
   <<"service.stopped.migrate", "stopped", "migrate", "">>,
   <<"service.stopped.relocate", "stopped", "relocate", "">>,
@@ -304,6 +305,7 @@ NodeWithin == [
 NodeStates == UNION {NodeWithin[shown] : shown \in DOMAIN NodeWithin}
 NodeRows == {
   <<"node.unknown.fence", "unknown", "fence", "">>,
+  <<"node.unknown.maintenance", "unknown", "maintenance", "">>,
   <<"node.unknown.online", "unknown", "online", "">>,
   <<"node.unknown.gone", "unknown", "gone", "">>,
   <<"node.unknown.wait", "unknown", "unknown", "">>,

@@ -27,6 +27,7 @@ READ_INTERVAL_S = 3.0
 """The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
 POLL_INTERVAL_S = 0.05
 RETRY_INTERVAL_S = 0.5
+TIMEOUT_ADVICE = "the command remains in effect; see `hacore status`"
 
 
 @check_arguments
@@ -97,8 +98,7 @@ def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout
 def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], goal: Goal) -> Operation:
     """Change the queue, and return the operation for its last command."""
     queued = update(cluster.store, COMMANDS, change).queue[-1]
-    advice = "the command remains in effect; see `hacore status`"
-    return Operation(cluster, partial(command_progress, queued.id, goal), advice, command=queued)
+    return Operation(cluster, partial(command_progress, queued.id, goal), TIMEOUT_ADVICE, command=queued)
 
 
 def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
@@ -218,29 +218,26 @@ def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
 
 
 def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
-    """Release all watchdogs; done when work on the network can reset no node. Raises RefusedError if disarmed.
+    """Release all watchdogs; done when work on the network can reset no node.
 
     No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
+    Raises RefusedError if the cluster is disarmed in the other mode.
     """
-
-    def make_command(snapshot: Snapshot) -> str:
-        current = status_of(snapshot).disarm
-        if current is not None and not _is_queued(snapshot, "arm-ha"):
-            raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
-        return f"disarm-ha {mode}"
-
-    return queue_command(cluster, make_command, goals.disarm_progress)
+    seen = read(cluster.store)
+    current = status_of(seen).disarm
+    if current is None or _is_queued(seen, "arm-ha"):
+        return queue_command(cluster, lambda _: f"disarm-ha {mode}", goals.disarm_progress)
+    if current.mode != mode:
+        raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
+    return Operation(cluster, goals.disarm_progress, TIMEOUT_ADVICE)
 
 
 def arm(cluster: StoreConnection) -> Operation:
-    """Manage the services again after ``disarm``. Raises RefusedError if the cluster is not disarmed."""
-
-    def make_command(snapshot: Snapshot) -> str:
-        if status_of(snapshot).disarm is None and not _is_queued(snapshot, "disarm-ha"):
-            raise RefusedError("the cluster is not disarmed")
-        return "arm-ha"
-
-    return queue_command(cluster, make_command, goals.arm_progress)
+    """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
+    seen = read(cluster.store)
+    if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
+        return Operation(cluster, goals.arm_progress, TIMEOUT_ADVICE)
+    return queue_command(cluster, lambda _: "arm-ha", goals.arm_progress)
 
 
 def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:

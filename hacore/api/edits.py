@@ -548,24 +548,19 @@ def restart(cluster: StoreConnection, sid: str, *, dry_run: bool = False) -> App
 def stop(cluster: StoreConnection, sid: str, *, kill_after_s: float | None = None, dry_run: bool = False) -> Applied:
     """Request the state stopped. The service is killed after ``kill_after_s``, by default after its stop timeout.
 
-    Raises RefusedError unless the requested state is started.
+    A service that is already requested to be stopped or disabled keeps that state.
     """
     from hacore.drivers.services import stop_timeout_s
 
     if kill_after_s == math.inf:
         raise ArgumentError("kill_after_s must be finite")
 
-    def get_started(snapshot: Snapshot) -> Resource:
-        resource = get_managed(snapshot, sid)
-        if resource.state != "started":
-            raise RefusedError(f"nothing to stop: the requested state of {sid} is already {resource.state}")
-        return resource
-
     def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
-        return old.with_service(sid, replace(get_started(snapshot), state="stopped"))
+        resource = get_managed(snapshot, sid)
+        return old.with_service(sid, replace(resource, state="stopped")) if resource.state == "started" else old
 
     def make_command(snapshot: Snapshot) -> str:
-        resource = get_started(snapshot)
+        resource = get_managed(snapshot, sid)
         timeout_s = stop_timeout_s(sid, resource.config) if kill_after_s is None else kill_after_s
         return f"stop {sid} {math.ceil(timeout_s)}"
 

@@ -10,8 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from hacore.daemons.assignments import IDLE_STATES
-from hacore.documents.node_reports import CONTAINMENT_REPORT, find_last_reason, reports_on_new_service
+from hacore.documents.node_reports import (
+    CONTAINMENT_REPORT,
+    find_last_reason,
+    is_reported_running,
+    reports_on_new_service,
+)
 from hacore.documents.schema import (
     UNREADABLE,
     Resource,
@@ -179,7 +183,7 @@ def request_progress(sid: str, snapshot: Snapshot) -> Progress:
 
 def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
     text = f"{sid}: {record.state} on {record.node}"
-    if record.state != "started" or not record.running:
+    if record.state != "started" or not is_reported_running(record, lrm_of(snapshot, record.node)):
         text += _describe_obstacles(snapshot, sid)
         return Progress(text, done=False if record.state == "error" else None)
     if started_version(snapshot, sid, record.node) < version:
@@ -234,14 +238,14 @@ def removal_progress(sid: str, snapshot: Snapshot) -> Progress:
 
 
 def evacuation_progress(node: str, snapshot: Snapshot) -> Progress:
-    """Done when the node is in maintenance and none of its services is active."""
+    """Done when the node is in maintenance or offline, and none of its services may run there."""
     status = status_of(snapshot)
     if node not in status.maintenance:
         return Progress(f"{node}: maintenance is not requested (refused)", done=False)
     left = {
         sid: f"{sid} ({record.state})"
         for sid, record in sorted(status.services.items())
-        if node in {record.node, record.target} and record.state not in IDLE_STATES
+        if node in {record.node, record.target} and _may_run(snapshot, record)
     }
     state = status.nodes.get(node, "unknown")
     if left:
@@ -252,7 +256,12 @@ def evacuation_progress(node: str, snapshot: Snapshot) -> Progress:
             if obstacle.code is not WarningCode.BLOCKS_MAINTENANCE
         ]
         return Progress("; ".join([f"{node}: {state}, still active: {', '.join(left.values())}", *reasons]))
-    return Progress(f"{node}: {state}, no active services", done=state == "maintenance" or None)
+    return Progress(f"{node}: {state}, no active services", done=state not in {"online", "fence"} or None)
+
+
+def _may_run(snapshot: Snapshot, record: ServiceRecord) -> bool:
+    is_stopped = (record.state, lrm_of(snapshot, record.node).results.get(record.request_id)) == ("freeze", "success")
+    return not (is_stopped or record.state in {"stopped", "request_start"})
 
 
 def return_progress(node: str, snapshot: Snapshot) -> Progress:

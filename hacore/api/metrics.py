@@ -15,8 +15,9 @@ from hacore.api.node_queries import ask_peers
 from hacore.api.status_reader import ClusterMonitor, ClusterStatus
 from hacore.config.machine import load_config
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
+from hacore.drivers.stores.etcd_admin import SpaceReport
 from hacore.drivers.watchdogs.watchdog_info import describe
+from hacore.evidence.observations import EtcdHealth
 
 Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
 """Each sample has the name of a metric, the values of its labels, and a value."""

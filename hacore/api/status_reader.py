@@ -26,8 +26,9 @@ from hacore.documents.schema import Command, Disarm, Refusal, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
+from hacore.drivers.stores.etcd_admin import SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
+from hacore.evidence.observations import EtcdHealth
 from hacore.explain.cluster_history import ClusterHistory, read_history
 from hacore.explain.cluster_view import (
     ClusterView,

@@ -15,13 +15,18 @@ from hacore.cli.options import json_option, tables_option, trace_option
 from hacore.cli.output import print_above_bar, print_json, progress_bar
 
 if TYPE_CHECKING:
-    from hacore.lab.sim.event_log import EventLog
     from hacore.lab.sim.scenario_format import Scenario
+    from hacore.lab.sim.simulator_core import EventLog
     from hacore.lab.trace_check.checker import TraceCheckResult
 
 EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
 """Exit codes: a safety property was violated; the cluster did not converge; the simulator or a daemon crashed."""
-EXIT_CODES = {"crash": EXIT_CRASHED, "safety": EXIT_UNSAFE, "liveness": EXIT_NOT_CONVERGED}
+EXIT_CODES = {
+    "crash": EXIT_CRASHED,
+    "safety": EXIT_UNSAFE,
+    "liveness": EXIT_NOT_CONVERGED,
+    "operation": EXIT_NOT_CONVERGED,
+}
 """The exit code for each kind of failure, the most severe first."""
 
 FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
@@ -29,7 +34,8 @@ FAULTS_HELP = """Simulate one cluster per seed with random faults, running the s
 Processes are paused or killed before any request. Nodes are disconnected, lose power, reboot and are updated. Store
 calls are slow, lost or delayed. Services fail, crash and hang. Operators issue commands. In every second seed, nodes
 have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds occur. Every
-safety property is checked after every event, and once the faults stop the cluster must converge.
+safety property is checked after every event, and once the faults stop the cluster must converge. The status must
+be true, services must run if they could, and no running service may be stopped without a reason.
 
 Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats and
 renewals change, is skipped; the last line reports how much.
@@ -49,6 +55,7 @@ Examples:
   hacore sim faults --seed 1234 --shrink        find a minimal set of its faults
   hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
   hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
+  hacore sim faults --seeds 50 --kind all                      also faults that last for ever, rules and checks
   hacore sim faults --seeds 100 --around lrm.lost.quit --tables mine.json        test a changed row
   hacore sim faults --seeds 20 --profile pve      the protocol of Proxmox VE HA
 
@@ -216,8 +223,8 @@ sim.add_command(faults)
 def run(
     file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
 ) -> None:
-    from hacore.lab.sim.event_log import format_event
     from hacore.lab.sim.scenario_format import ScenarioError, read_scenario
+    from hacore.lab.sim.simulator_core import format_event
 
     try:
         scenario = read_scenario(file)
@@ -265,7 +272,7 @@ def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> Ev
 
 def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
     from hacore.lab.pve.lockstep_simulator import LockstepSimulator
-    from hacore.lab.sim.event_log import first_difference
+    from hacore.lab.sim.simulator_core import first_difference
 
     simulator = LockstepSimulator(scenario)
     events = simulator.run()

@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.daemons.shutdown import Departure
-from hacore.documents.node_reports import CHECKS_REPORT, PRESENCE_REPORT
+from hacore.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.documents.service_facts import get_facts_basis
@@ -341,6 +341,7 @@ class Crm(Daemon):
         "lrm/",
         PRESENCE_REPORT.prefix,
         CHECKS_REPORT.prefix,
+        DEFECTS_REPORT.prefix,
         "expiry/",
         "replica/record/",
     )

@@ -316,23 +316,24 @@ class JobQueue:
         elif job.purpose is Purpose.UPKEEP:
             return
         elif job.purpose is Purpose.SHUTDOWN:
-            if outcome.code == "success":
-                self.stops.stopped.add(job.sid)
+            (self.stops.stopped if outcome.code == "success" else self.stops.failed).add(job.sid)
         elif is_retried(job.state, outcome.code):
             self.retries.failed_starts_s.setdefault(outcome.request_id, []).append(now_s)
         else:
             self.retries.failed_starts_s.pop(outcome.request_id, None)
             self.changes.record_result(job, outcome, duties)
 
-    def answer_frozen(self, duties: NodeDuties) -> None:
-        """Answer the requests of frozen services that were stopped for the shutdown.
+    def report_shutdown_stops(self, duties: NodeDuties) -> None:
+        """Answer the requests of frozen services that were stopped for the shutdown, and list the other such services.
 
-        If this node does not return, the master starts them elsewhere.
+        If this node does not return, the master starts the frozen ones elsewhere.
         """
         for sid, record in duties.local_records:
             id_ = record.request_id
             if record.state == "freeze" and sid in self.stops.stopped and id_ not in duties.lrm_status.results:
                 self.changes.results[id_] = "success"
+            elif record.state == "started" and sid in self.stops.stopped:
+                self.changes.not_running.add(id_)
 
     def record_kill(self) -> None:
         """Forget all workers and their outcomes, and check the services as soon as the node is guarded again."""
@@ -425,6 +426,8 @@ class JobQueue:
         self, sid: str, record: ServiceRecord, duties: NodeDuties, now_s: float, round_start_s: float
     ) -> Job | None:
         """Return the job for a request without an answer, or for a check that is due."""
+        if record.state == "started" and sid in self.stops.attempted:  # during the drain after a failed stop
+            return None
         outcome = self.changes.get_result(record.request_id, duties)
         runs = (record.state, outcome) == ("started", "success")
         restart = runs and self._is_restart_due(sid, duties)

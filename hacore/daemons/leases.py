@@ -182,6 +182,17 @@ class WatchdogDeadline:
         """Whether this round must still try to take over the deadline of a client that has vanished."""
         self._may_have_orphan = True
         """Whether the multiplexer may have such a deadline."""
+        self._refusals_s = (0.0, -inf)
+        """When the first and the last of the current attempts to open the watchdog were refused."""
+
+    def update_defects(self, published: dict[str, str]) -> dict[str, str]:
+        """Return the node's defects, given those that it has reported so far."""
+        first_s, last_s = self._refusals_s
+        # A deadline that an earlier client has left causes refusals, too, but resets the node sooner.
+        if last_s - first_s >= self._timing.lock_ttl_s:
+            return {"watchdog": "its watchdog cannot be opened"}
+        is_repaired = self.at_s > 0 and last_s == -inf
+        return {} if is_repaired else published
 
     @property
     def kill_at_s(self) -> float:
@@ -194,6 +205,12 @@ class WatchdogDeadline:
     def open(self, now_s: float) -> RequestGenerator[None]:
         yield from self._set(OpenWatchdog(now_s + self._timing.watchdog_s))
         self._may_have_orphan = not self.was_accepted
+        first_s, last_s = self._refusals_s
+        is_repeated = now_s - last_s < self._timing.lock_ttl_s
+        if self.was_accepted:
+            self._refusals_s = (0.0, -inf)
+        else:
+            self._refusals_s = (first_s if is_repeated else now_s, now_s)
 
     def resume(self) -> RequestGenerator[None]:
         answer = yield from ask(ResumeWatchdog())

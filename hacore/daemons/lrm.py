@@ -14,7 +14,7 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
 from hacore.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.daemons.shutdown import LrmShutdown
-from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, PRESENCE_REPORT
+from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
@@ -198,6 +198,8 @@ class Lrm(Daemon):
             started = yield from ask(ListStarted())
             self.duties = NodeDuties.of_started(self.node, started)
         if self.view.has_documents:
+            is_failing = self.jobs.stops.is_failing(self.duties, self.jobs.workers.running)
+            self.shutdown.observe_stops(self.duties, self.now_s, is_failing=is_failing)
             self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
@@ -230,7 +232,7 @@ class Lrm(Daemon):
     def _list_keys(self) -> tuple[str, ...]:
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
-        keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
+        keys += [ADMITTED, RULES, *(it.key(self.node) for it in (PRESENCE_REPORT, COPIES_REPORT, DEFECTS_REPORT))]
         if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, machine_key(self.node)]
         return tuple(keys)
@@ -266,7 +268,7 @@ class Lrm(Daemon):
 
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
-        self.jobs.answer_frozen(self.duties)
+        self.jobs.report_shutdown_stops(self.duties)
         self.jobs.workers.outcomes = ()
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
@@ -325,13 +327,14 @@ class Lrm(Daemon):
         protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
         protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
         protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
+        protocol.WATCHDOG_DEFECT: lambda lrm: bool(DEFECTS_REPORT.read(lrm.view.snapshot, lrm.node)),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
         protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
         protocol.DISARM_REQUESTED: lambda lrm: lrm._disarm_requested(),
-        protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals),
+        protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals) and not lrm._can_move_services(),
         protocol.POLICY_MIGRATE: lambda lrm: lrm._can_move_services(),
         protocol.MODE_ACTIVE: lambda lrm: lrm.duties.lrm_status.mode == "active",
         protocol.MODE_IDLE: lambda lrm: lrm.duties.lrm_status.mode == "idle",
@@ -364,7 +367,8 @@ class Lrm(Daemon):
     }
 
     def _can_move_services(self) -> bool:
-        return self.duties.settings.shutdown_policy == "migrate" and not self.shutdown.has_drain_failed
+        must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.has_stop_failed
+        return must_move and not self.shutdown.has_drain_failed
 
     def _must_stop(self) -> bool:
         return self.is_shutting_down and not self._can_move_services()
@@ -518,6 +522,8 @@ class Lrm(Daemon):
         reports = yield from self._check_presence()
         reports |= yield from self._check_copies()
         reports |= yield from self._run_node_checks()
+        defects = DEFECTS_REPORT.read(self.view.snapshot, self.node)
+        reports |= DEFECTS_REPORT.make_writes(self.node, self.deadline.update_defects(defects), defects)
         self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
         return reports
 

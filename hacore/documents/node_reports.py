@@ -1,8 +1,8 @@
 """What the nodes report about themselves and their services, and how to read it.
 
-Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies
-and checks with its heartbeat, because it acts on them itself. :mod:`hacore.reports.collectors` publishes the others.
-Two more documents are read here:
+Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies,
+checks and defects with its heartbeat, because it acts on them itself.
+:mod:`hacore.reports.collectors` publishes the others. Two more documents are read here:
 
     replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.tables.replica_table`
     lrm/NODE               among other things, why a service does not run or cannot be monitored
@@ -159,6 +159,8 @@ COPIES_REPORT: NodeReport[dict[str, CopyReport]] = NodeReport("copies/", dict[st
 """The second copies of other nodes' services, by service. A search that fails shows no copy."""
 CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dict[str, CheckReport])
 """The results of the node checks, by name."""
+DEFECTS_REPORT: NodeReport[dict[str, str]] = NodeReport("defects/", dict[str, str])
+"""Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
 CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
 """The findings for the forecast of resets. No decision depends on them."""
 PREREQUISITES_REPORT: NodeReport[dict[str, str]] = NodeReport("prerequisites/", dict[str, str])
@@ -174,6 +176,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     PRESENCE_REPORT,
     COPIES_REPORT,
     CHECKS_REPORT,
+    DEFECTS_REPORT,
     CONTAINMENT_REPORT,
     PREREQUISITES_REPORT,
     LOAD_REPORT,
@@ -330,6 +333,16 @@ def find_problem(
     pause_s = start_pause_s(timing, record.failed_cycles + tries)
     has_start_failed = bool(tries or record.failed_nodes or record.failed_cycles)
     return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s, has_start_failed=has_start_failed)
+
+
+def describe_defects(snapshot: Snapshot, node: str) -> str:
+    """Return why the node cannot run services, as a clause about it; "" if it can. Raises DocumentError."""
+    return " and ".join(DEFECTS_REPORT.read(snapshot, node).values())
+
+
+def is_reported_running(record: ServiceRecord, lrm: LrmStatus) -> bool:
+    """Whether the LRM has confirmed the start, and no stop for a shutdown may have followed, which no record shows."""
+    return record.running and lrm.mode != "shutdown" and record.request_id not in lrm.not_running
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:

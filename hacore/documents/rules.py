@@ -233,8 +233,10 @@ class CompiledRules:
     """By leader: the one rule about the nodes of its companions."""
     needed_by: dict[str, set[str]] = field(default_factory=dict)
     """By service: its companions that start after it."""
+    prerequisites: dict[str, set[str]] = field(default_factory=dict)
+    """By service: those without which it never starts, because of strict start orders, also indirectly."""
     affected_services: frozenset[str] = frozenset()
-    """The services that are named in any of these rules."""
+    """The services that are named in a rule other than a start order."""
     infeasible: dict[str, list[str]] = field(default_factory=dict)
     """By id: the reasons why a rule was dropped."""
     unwanted_nodes: dict[str, dict[str, bool]] = field(default_factory=dict)
@@ -287,6 +289,7 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
         separate_leaders=_separate_leaders(kept),
         node_rules=_node_rules_by_leader(kept),
         needed_by=_needed_by(kept),
+        prerequisites=_find_prerequisites(kept),
         affected_services=frozenset(
             sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
         ),
@@ -507,6 +510,23 @@ def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:
             for earlier in rules.leader.keys() & rule.after:
                 later[earlier] |= {sid for sid in rule.resources if rules.leader_of(sid) == rules.leader_of(earlier)}
     return dict(later)
+
+
+def _find_prerequisites(rules: _EnabledRules) -> dict[str, set[str]]:
+    earlier: dict[str, set[str]] = {}
+    for rule in rules.rules.values():
+        if isinstance(rule, StartOrder) and rule.strict:
+            for sid in rule.resources:
+                earlier.setdefault(sid, set()).update(rule.after)
+    return close_transitively(earlier)
+
+
+def close_transitively(relation: dict[str, set[str]]) -> dict[str, set[str]]:
+    """Add to each set the sets of its members, in place, and return the relation. It must have no cycle."""
+    for name in TopologicalSorter(relation).static_order():
+        for other in tuple(relation.get(name, ())):
+            relation[name].update(relation.get(other, ()))
+    return relation
 
 
 def _unwanted_nodes(rules: _EnabledRules) -> dict[str, dict[str, bool]]:

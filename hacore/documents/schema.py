@@ -15,6 +15,7 @@ presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.documents.node_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
+defects/<node>  that node's LRM, while it cannot open its watchdog
 replica/*       see hacore.documents.node_reports
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.node_lifecycle, also for refused/*
@@ -363,6 +364,8 @@ class Status(msgspec.Struct, omit_defaults=True):
     """By service: why the master has not admitted the service, or its change."""
     shutdown: bool = False
     """Whether all services are stopped for a shutdown: see hacore.manager.commands."""
+    awaited_nodes: list[str] = []
+    """The nodes that have not returned since the last shutdown ended, and may still be booting."""
     replicas: dict[str, list[str]] = {}
     """By service: the names of its replicated data, for readers without drivers. See hacore.documents.node_reports."""
 
@@ -395,7 +398,7 @@ class LrmStatus(msgspec.Struct):
     holders: dict[str, str] = {}
     """By request id: the other node to which the service was moved without hacore."""
     not_running: list[str] = []
-    """The request ids of new services that were found not to run here."""
+    """The request ids of new services that were found not to run here, and of started ones stopped for a shutdown."""
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
 
@@ -593,6 +596,11 @@ class Command(msgspec.Struct, omit_defaults=True):
     def is_move(self) -> bool:
         """Whether the command moves a service."""
         return self.text.startswith(("migrate ", "relocate "))
+
+    @property
+    def is_stop(self) -> bool:
+        """Whether the command stops a service."""
+        return self.text.startswith("stop ")
 
     def for_service(self, sid: str) -> Command:
         """Return the same command for another service."""

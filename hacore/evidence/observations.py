@@ -1,11 +1,12 @@
-"""The things that a driver can observe of a service. :mod:`hacore.evidence.verdicts` decides what they mean.
+"""The things that a driver can observe of a service, and of etcd.
 
-Each ``text`` is a clause for operators, without the id of the service.
+:mod:`hacore.evidence.verdicts` decides what they mean for a service. Each ``text`` is a clause for operators, without
+the id of the service.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -174,3 +175,27 @@ Evidence: TypeAlias = (
     Report | PendingStart | MainProcess | Processes | HeldResource | Leftover | PendingWrites | Unmonitored | Unknown
 )
 Observations: TypeAlias = Sequence[Evidence | Units]
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdMemberHealth:
+    """An etcd member with a vote."""
+
+    name: str
+    url: str
+    problem: str
+    """Why it does not count for the quorum; "" if it does."""
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdHealth:
+    """An etcd cluster as this machine sees it."""
+
+    members: Sequence[EtcdMemberHealth]
+    """Empty if etcd does not list them."""
+    expiry_s: Mapping[str, float]
+    """When each certificate expires, in seconds since 1970; by the name of its etcd member, or the client's file."""
+
+    def has_quorum_without(self, names: Collection[str]) -> bool:
+        left = [voter for voter in self.members if not voter.problem and voter.name not in names]
+        return 2 * len(left) > len(self.members)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -21,6 +21,7 @@ from hacore.documents.node_reports import (
     ServiceProblem,
     describe_failed_check,
     find_problem,
+    is_reported_running,
     read_current,
     reports_on_new_service,
     summarize_health,
@@ -47,6 +48,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.documents.validation import DocumentFilter, find_invalid_parts
+from hacore.evidence.observations import EtcdHealth
 from hacore.explain.document_repair import advise_repair
 from hacore.manager.dry_run import (
     describe_held_starts,
@@ -62,9 +64,6 @@ from hacore.manager.start_order import describe_waits
 from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Busy, Health, Snapshot
-
-if TYPE_CHECKING:
-    from hacore.drivers.stores.etcd_admin import EtcdHealth
 
 
 class MasterStatus(Struct, frozen=True):
@@ -150,7 +149,7 @@ class ServiceStatus(Struct, frozen=True):
     requested: str | None
     """The configured state; None if the configuration was removed or is invalid."""
     running: bool
-    """Whether the LRM has confirmed the start, and health checks have passed since."""
+    """Whether the LRM has confirmed the start, health checks have passed since, and no shutdown has begun there."""
     has_health_check: bool
     """Whether the service or one of its parts has one."""
     health: str | None
@@ -384,8 +383,9 @@ class ClusterView:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
         state, age_s = self.manager.nodes.get(node), self._get_heartbeat_age_s(node)
         is_idle = not (self.manager.services or self.snapshot[RESOURCES].value or self.master.node)
-        if is_idle and age_s is not None and state in {None, "unknown", "online"}:
-            return "online" if age_s < self.timing.offline_s else "unknown"
+        if is_idle and age_s is not None and state in {None, "unknown", "online", "maintenance"}:
+            alive = "maintenance" if node in self.manager.maintenance else "online"
+            return alive if age_s < self.timing.offline_s else "unknown"
         return state
 
     def _get_heartbeat_age_s(self, node: str) -> float | None:
@@ -416,7 +416,7 @@ class ClusterView:
                 node=record.node,
                 target=record.target or None,
                 requested=resource.state if resource else None,
-                running=record.running,
+                running=is_reported_running(record, lrm),
                 has_health_check=bool(resource and (resource.health or resource.member_health)),
                 health=health.state if health else None,
                 health_reason=(health and health.reason) or None,
@@ -462,6 +462,8 @@ class ClusterView:
                 problems[sid] = _describe_problem(sid, problem, record, self.time_of_day_s)
             elif record.failed_nodes:
                 problems[sid] = ProblemText(f"{sid} could not be started on {', '.join(record.failed_nodes)}")
+            elif record.failed_cycles and record.state == "started":
+                problems[sid] = ProblemText(f"{sid} could not be started on any node")
         return problems
 
     @cached_property

@@ -13,11 +13,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import InitVar, dataclass, field
 from enum import Enum, StrEnum, auto
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
-from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, describe_doubtful_start
+from hacore.documents.node_reports import (
+    CONTAINMENT_REPORT,
+    PREREQUISITES_REPORT,
+    describe_defects,
+    describe_doubtful_start,
+)
 from hacore.documents.schema import UNREADABLE, format_memory, members_of
+from hacore.evidence.observations import EtcdHealth
 from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.explain.cluster_view import (
     ClusterView,
@@ -31,9 +37,6 @@ from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.node_lifecycle import TimingChange, advise_refused_machine
 from hacore.manager.placement.filters import ROOM
 from hacore.protocol.tables.service_table import SERVICE
-
-if TYPE_CHECKING:
-    from hacore.drivers.stores.etcd_admin import EtcdHealth
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -115,6 +118,10 @@ class WarningCode(StrEnum):
     """The node is being fenced."""
     NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
     """The node writes no heartbeat."""
+    NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node is online, but [cannot run services](watchdog.md#a-node-without-a-watchdog)."""
+    NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
     """Maintenance is requested, or has begun."""
     NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
@@ -178,7 +185,7 @@ class WarningCode(StrEnum):
     NO_SUCH_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The node of a new service is not a member of the cluster."""
     WAITS_FOR_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The node of a new service is offline."""
+    """The node of a new service is offline, or cannot run services."""
     MAY_RUN_ELSEWHERE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A new service is not started until the other nodes report its absence."""
     WAITS_FOR_NODE_CHECK = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -418,7 +425,14 @@ def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Cond
     elif node.state in OFFLINE_STATES and node.member:
         remedy = "if it is powered on, run `hacore doctor` there"
         yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is not online", remedy)
-    elif node.state == "maintenance" or node.maintenance_requested:
+    elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
+        problem = f"{name} is stopping its services for a shutdown, so they may be down"
+        remedy = f"if that does not end, fix the stop that fails, or run `hacore fencing off {name}`"
+        yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
+    if node.member and (defect := describe_defects(view.snapshot, name)):
+        problem = f"{name} cannot run services, because {defect}"
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "run `hacore doctor` there")
+    if node.state == "maintenance" or node.maintenance_requested:
         end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
@@ -529,17 +543,24 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         problem = f"{sid} cannot be recovered: no allowed node is online"
         yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, refers_to_why=True)
-    elif (state, service.outcome) == ("freeze", "success") or (is_start_due and is_away):
+    elif (state, service.outcome) == ("freeze", "success") or (is_start_due and node in manager.awaited_nodes):
         problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
     elif state == "freeze" and manager.disarm is None:
         problem = f"{sid} is frozen until the LRM of {node} is active again"
-        remedy = f"if {node} is powered off, run `hacore fencing confirm {node}`" if is_away else ""
-        yield Condition(WarningCode.SERVICE_FROZEN, sid, problem, remedy)
+        yield Condition(WarningCode.SERVICE_FROZEN, sid, problem, _advise_thaw(view, node, is_away=is_away))
     elif state is None and service.requested != "ignored" and not service.conflict:
         yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been processed by a master yet")
-    elif state == "new" and is_away:
+    elif state == "new" and (is_away or describe_defects(view.snapshot, node)):
         yield _describe_absent_node(view, sid, service)
+
+
+def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
+    """Return what ends the freeze of a service whose LRM cannot do that; "" if it can."""
+    confirm = f"run `hacore fencing confirm {node}`"
+    if is_away:
+        return f"if {node} is powered off, {confirm}"
+    return f"repair {node}, or power it off and {confirm}" if describe_defects(view.snapshot, node) else ""
 
 
 def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -586,11 +607,11 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, remedy, refers_to_why=True)
     elif service.start_order:
         yield Condition(WarningCode.WAITS_FOR_START_ORDER, sid, service.start_order)
-    elif service.failed_move:
-        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move)
-    elif later := service.returns_to:
+    elif (later := service.returns_to) and not service.failed_move:
         problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
         yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
+    if service.failed_move:  # also beside a later problem, of which it may be the cause
+        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move)
     if busy and busy.is_in_progress and not is_request_open:
         yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")
     if service.restart == "needed" and not service.conflict:
@@ -658,7 +679,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
     if service.unmonitored == "no process":
         problem = f"{sid} is not monitored, because it has no process"
         yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-cmd COMMAND`")
-    is_stop_queued = any(command.text.split()[:2] == ["stop", sid] for command in view.commands)
+    is_stop_queued = any(command.is_stop and sid in command.text.split() for command in view.commands)
     if is_stop_queued and service.state != "error":
         remedy = f"run `hacore start {sid}` when `hacore status` no longer lists it"
         yield Condition(WarningCode.STOP_QUEUED, sid, f"a stop of {sid} is still queued", remedy)

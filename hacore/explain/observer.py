@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from hacore.documents.node_reports import find_last_reason
+from hacore.documents.node_reports import describe_defects, find_last_reason
 from hacore.documents.rules import NodeCheck, StartOrder, describe_rule, rules_of
 from hacore.documents.schema import STATUS, Command, commands_of, lrm_of
 from hacore.documents.validation import DocumentFilter, valid_value
@@ -164,6 +164,8 @@ def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
         return ""
     if "FENCE_IF_STUCK" in facts:
         return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
+    if defect := describe_defects(snapshot, _get_source(change)):
+        return f"because {defect}"
     is_requested = any(command.text == f"fence {_get_source(change)}" for command in commands_of(snapshot).queue)
     return "because an operator requested it" if is_requested else ""
 

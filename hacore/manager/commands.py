@@ -31,7 +31,7 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
     """
     records, observations = round_state.status.services, round_state.observations
     if not round_state.status.shutdown:
-        awaited = observations.departed - observations.overdue
+        awaited = observations.departed.intersection(round_state.status.awaited_nodes)
         if not awaited:
             return frozenset()
         return frozenset(
@@ -143,7 +143,7 @@ def drain(round_state: RoundState) -> None:
 def refuse_unhandled(round_state: RoundState) -> None:
     """Refuse the pending commands that no row has taken, because the state of the services does not allow them."""
     for sid, command in round_state.pending.items():
-        round_state.refuse(command, _explain_refusal(round_state, sid, command))
+        round_state.leave_untaken(sid, command, _explain_refusal(round_state, sid, command))
     round_state.pending.clear()
     lost_nodes = {record.node for record in round_state.status.services.values() if record.state == "fence"}
     for node, command in round_state.fence_commands.items():
@@ -172,6 +172,7 @@ def _handle(round_state: RoundState, command: Command) -> None:
         _enable_maintenance(round_state, arguments[0])
     elif verb == "disable-node-maintenance":
         round_state.status.maintenance = [node for node in round_state.status.maintenance if node != arguments[0]]
+        round_state.invalidate_nodes()
     elif verb == "fence":
         _request_fencing(round_state, command, arguments[0])
     elif verb == "confirm-off":
@@ -189,7 +190,15 @@ def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bo
         _handle_cluster_command(round_state, Command(command.id, "arm-ha"))
     if is_requested != round_state.status.shutdown:
         round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
+        round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.members)
     round_state.status.shutdown = is_requested
+
+
+def forget_awaited_nodes(round_state: RoundState) -> None:
+    """Wait no longer for the nodes that have returned after a shutdown of the cluster, or are overdue."""
+    status, observations = round_state.status, round_state.observations
+    awaited = round_state.members.intersection(status.awaited_nodes)
+    status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
 
 
 def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:
@@ -219,13 +228,13 @@ def _confirm_off(round_state: RoundState, node: str, revision: str) -> None:
 
 def _handle_service_command(round_state: RoundState, command: Command, verb: str, sid: str, argument: str) -> None:
     if sid not in round_state.status.services:
-        raise CommandError(f"{sid} is not managed")
-    if verb != "stop" and round_state.node_state(argument) != "online":
-        raise CommandError(f"{argument} is not online")
-    if verb != "stop" and round_state.status.services[sid].node == argument:
-        raise CommandError(f"{sid} is on {argument} already")
-    if verb == "stop":
+        round_state.leave_untaken(sid, command, f"{sid} is not managed")
+    elif verb == "stop":
         set_pending_command(round_state, sid, command)
+    elif round_state.node_state(argument) != "online":
+        raise CommandError(f"{argument} is not online")
+    elif round_state.status.services[sid].node == argument:
+        raise CommandError(f"{sid} is on {argument} already")
     else:
         request_move(round_state, sid, command, argument)
 
@@ -243,7 +252,7 @@ def _handle_cluster_command(round_state: RoundState, command: Command) -> None:
 def set_pending_command(round_state: RoundState, sid: str, command: Command) -> None:
     """Make this the pending command of the service; an earlier one is refused."""
     if sid in round_state.pending:
-        round_state.refuse(round_state.pending[sid], f"another command to {sid} follows it")
+        round_state.leave_untaken(sid, round_state.pending[sid], f"another command to {sid} follows it")
     round_state.pending[sid] = command
 
 
@@ -262,9 +271,11 @@ def request_move(round_state: RoundState, sid: str, command: Command, node: str)
 
 
 def _enable_maintenance(round_state: RoundState, node: str) -> None:
-    if round_state.node_state(node) != "online":
-        raise CommandError(f"{node} is not online")
+    if node in round_state.status.maintenance:
+        return
+    if node not in round_state.members:
+        raise CommandError(f"{node} is not a node of this cluster")
     if round_state.status.disarm is not None:
         raise CommandError("the cluster is disarmed")
-    if node not in round_state.status.maintenance:
-        round_state.status.maintenance.append(node)
+    round_state.status.maintenance.append(node)
+    round_state.invalidate_nodes()

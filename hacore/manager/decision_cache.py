@@ -50,10 +50,11 @@ class NodeCondition:
 
     online: bool
     in_maintenance: bool
+    is_maintenance_requested: bool
     lost: bool
-    """Offline for longer than the offline delay, or unknown."""
+    """Offline for longer than the offline delay, unknown, or defective."""
     overdue: bool
-    """Offline for longer than a reboot may take."""
+    """Offline for longer than a reboot may take, or defective."""
     fenced: bool
     """Its lock is held for fencing."""
     powered_off: bool

@@ -10,6 +10,7 @@ from hacore.documents.schema import Disarm
 from hacore.manager.round_state import Event, RoundState
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.table import Action, Fact
+from hacore.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.protocol.tables import disarm_table as table
 
 _UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
@@ -36,9 +37,7 @@ FACTS: dict[Fact, Callable[[RoundState], bool]] = {
         bool(round_state.observations.online)
         and all(_has_released(round_state, node) for node in round_state.observations.online)
     ),
-    table.SERVICES_MAY_HAVE_MOVED: lambda round_state: (
-        round_state.status.disarm is not None and round_state.status.disarm.mode == "ignore"
-    ),
+    SERVICES_MAY_HAVE_MOVED: RoundState.is_handed_over,
 }
 
 

@@ -19,7 +19,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hacore.documents.node_reports import CHECKS_REPORT, advise_acceptance, describe_outdated_replica, read_current
+from hacore.documents.node_reports import (
+    CHECKS_REPORT,
+    advise_acceptance,
+    describe_defects,
+    describe_outdated_replica,
+    read_current,
+)
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import CheckReport, NodeFailure, Status, dump, members_of, status_summary_of
 from hacore.manager.node_lifecycle import machine_key
@@ -48,6 +54,8 @@ class CheckReports:
     """By check and node."""
     replicas: Mapping[str, Mapping[str, list[str] | None]] = field(default_factory=dict)
     """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
+    defects: Mapping[str, str] = field(default_factory=dict)
+    """By node: why it cannot run any service."""
 
     def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The node's reports on the checks that the service needs."""
@@ -100,11 +108,12 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
     for user, names in status_summary_of(snapshot).replicas.items():
         for sid in rules.companions(user):
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
-    if not (rules.checks or replicas):
+    defects = {node: text for node in members_of(snapshot) if (text := describe_defects(snapshot, node))}
+    if not (rules.checks or replicas or defects):
         return NO_CHECKS
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
-    return CheckReports(rules, by_check, replicas)
+    return CheckReports(rules, by_check, replicas, defects)
 
 
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:

@@ -40,8 +40,8 @@ from hacore.protocol.durations import (
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot, Transact
 
-STABLE_STATES = frozenset({"started", "stopped"})
-"""States that a service leaves only on request or after a failure."""
+STABLE_STATES = frozenset({"started", "stopped", "request_start"})
+"""States that a service may keep for ever. In ``request_start``, it waits for room."""
 HEALTHY_NODE_STATES = frozenset({"online", "maintenance"})
 """States of a node whose heartbeat the master sees."""
 
@@ -88,7 +88,7 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
     old, new = status_of(before).services, status_of(snapshot).services
     lrm = lrm_of(snapshot, node)
     for sid, old_record in sorted(old.items()):
-        if old_record.node != node:
+        if old_record.node != node or old_record.state == "request_start":
             continue
         if sid not in new:
             yield f"{sid} is no longer managed"

@@ -24,6 +24,7 @@ FACTS: dict[Fact, Callable[[NodeStep], bool]] = {
     table.MEMBER: lambda case: case.node in case.round_state.members,
     table.ABSENCE_TIMEOUT: lambda case: case.node in case.round_state.observations.gone_long,
     table.LRM_MAINTENANCE: lambda case: case.round_state.lrm(case.node).mode == "maintenance",
+    table.LRM_LEAVING: lambda case: case.round_state.lrm(case.node).mode in {"shutdown", "restart"},
     MAINTENANCE_REQUESTED: lambda case: case.node in case.round_state.status.maintenance,
     table.SERVICES_IN_FENCE: lambda case: case.node in case.nodes_to_fence,
     FENCED: lambda case: case.node in case.round_state.fenced,

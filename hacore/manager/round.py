@@ -66,12 +66,15 @@ NO_DECISION = Decision({}, {}, (), "", "")
 def can_be_master(
     own_node: str, snapshot: Snapshot, observations: NodeObservations, cache: DecisionCache | None = None
 ) -> bool:
-    """Whether the CRM of this node may become master: there is work, and the node is not about to be fenced."""
+    """Whether the CRM of this node may become master: there is work, and the node is not about to be fenced.
+
+    It may nevertheless if all other nodes are lost or marked, too, because then no CRM would complete that fencing.
+    """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache=cache)
     status = round_state.status
-    if any(record.state == "fence" and record.node == own_node for record in status.services.values()):
-        return False
-    return has_work(round_state)
+    marked = {record.node for record in status.services.values() if record.state == "fence"}
+    is_last_choice = round_state.members <= observations.lost | marked
+    return (own_node not in marked or is_last_choice) and has_work(round_state)
 
 
 def has_work(round_state: RoundState) -> bool:
@@ -130,6 +133,7 @@ def run_round(round_state: RoundState) -> Decision:
     _update_records(round_state)
     _note_replicas(round_state)
     commands.drain(round_state)
+    commands.forget_awaited_nodes(round_state)
     disarm_steps.step(round_state)
     round_state.note_moves()
     if round_state.status.disarm is None and not observations.repeated:

@@ -8,7 +8,7 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
-from hacore.documents.node_reports import has_outdated_report
+from hacore.documents.node_reports import DEFECTS_REPORT, has_outdated_report
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import (
     ADMITTED,
@@ -196,12 +196,14 @@ class RoundState:
     def node_condition(self, node: str) -> NodeCondition:
         """The current condition of a node."""
         if node not in self._conditions:
-            state, must_fence = self.node_state(node), node in self.fence_commands
+            is_defective = bool(DEFECTS_REPORT.read(self.snapshot, node))
+            state, must_fence = self.node_state(node), is_defective or node in self.fence_commands
             condition = NodeCondition(
                 online=state == "online" and not must_fence,
                 in_maintenance=state == "maintenance",
+                is_maintenance_requested=node in self.status.maintenance,
                 lost=node in self.observations.lost or node not in self.status.nodes or must_fence,
-                overdue=node in self.observations.overdue,
+                overdue=is_defective or node in self.observations.overdue,
                 fenced=node in self.fenced,
                 powered_off=node in self.powered_off,
                 lrm=self.lrm(node),
@@ -346,11 +348,22 @@ class RoundState:
         """Whether services are being frozen, or have been frozen, for a disarm."""
         return self.status.disarm is not None and self.status.disarm.state in {"disarming", "disarmed"}
 
+    def is_handed_over(self) -> bool:
+        """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
+        return self.status.disarm is not None and self.status.disarm.mode == "ignore"
+
     def refuse(self, command: Command, reason: str) -> None:
         """Refuse a command, and publish the reason for the operator."""
         self.add_event("command_refused", id=command.id, command=command.text, reason=reason)
         refusal = Refusal(command.id, command.text, reason, command.queued_at_s)
         self.status.refusals = [*self.status.refusals, refusal][-MAX_REFUSALS:]
+
+    def leave_untaken(self, sid: str, command: Command, reason: str) -> None:
+        """Refuse a command that no row has taken. A stop becomes the requested state instead, without its timeout."""
+        if not (command.is_stop and self.is_managed(sid)):
+            self.refuse(command, reason)
+        elif self.resources[sid].state == "started":
+            self.configure(sid, state="stopped")
 
     def new_record(self, sid: str, state: str, node: str) -> ServiceRecord:
         self.add_event("service_added", sid=sid, node=node)

@@ -14,7 +14,7 @@ from hacore.manager.placement.filters import APART, ROOM, Placement, Strategy
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import RoundState
 from hacore.protocol.table import Action, CompiledTable, Fact, Row
-from hacore.protocol.tables import FENCED
+from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 from hacore.protocol.tables import service_table as table
 
 NodeChooser: TypeAlias = Callable[..., str]
@@ -104,9 +104,10 @@ class ServiceStep:
         if strategy == "stay" and self.round_state.can_stay(self.sid, record):
             return record.node  # for most services in most rounds
         placement = self.round_state.placement
-        node = choose(strategy, self.sid, record, placement, failback=self.resource.failback)
+        can_start = placement.can_start_again(self.sid)
+        node = choose(strategy, self.sid, record, placement, failback=self.resource.failback and can_start)
         stays_alone = strategy == "stay" and node == record.node and node not in placement.excluded_nodes(self.sid)
-        is_settled = stays_alone and not placement.depends_on_all_services(self.sid)
+        is_settled = stays_alone and can_start and not placement.depends_on_all_services(self.sid)
         self.version_of = Placement.related_version if is_settled else Placement.overall_version
         return node
 
@@ -175,12 +176,14 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     ),
     table.NODE_OFF: lambda case: case.condition.powered_off,
     table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
+    MAINTENANCE_REQUESTED: lambda case: case.condition.is_maintenance_requested,
     table.LRM_RESTARTING: lambda case: case.condition.lrm.mode == "restart",
     table.LRM_ACTIVE: lambda case: case.condition.lrm.mode == "active",
     table.NEW_RELEASE_REQUESTED: lambda case: (
         case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
     ),
     table.DISARMING: lambda case: case.round_state.is_disarming(),
+    SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.is_handed_over(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
     table.MOVE_PAUSED: ServiceStep.is_move_paused,
@@ -250,8 +253,14 @@ def _record_failed_cycle(case: ServiceStep) -> None:
 def _record_failed_move(case: ServiceStep) -> None:
     problem = case.condition.lrm.problems.get(case.sid)
     case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
-    case.new.was_stopped_for_move = case.answer == "failed"
-    case.round_state.add_failure(case.old.target, case.sid)
+    parts = case.condition.lrm.health.get(case.old.request_id, {})
+    is_half_stopped = case.answer == "stuck" and any(part.state == "stopped" for part in parts.values())
+    case.new.was_stopped_for_move = is_half_stopped or case.answer == "failed"
+    failed_targets = {case.old.target}
+    if is_half_stopped:  # a move to any other node needs the same stop
+        failed_targets |= {*case.round_state.online()} - {case.old.node}
+    for node in sorted(failed_targets):
+        case.round_state.add_failure(node, case.sid)
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)
 

@@ -11,10 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from graphlib import TopologicalSorter
 from math import inf
 
-from hacore.documents.rules import StartOrder, find_cycles, rules_of
+from hacore.documents.rules import StartOrder, close_transitively, find_cycles, rules_of
 from hacore.documents.schema import Status, lrm_of, status_of
 from hacore.protocol.requests import Snapshot
 
@@ -46,10 +45,7 @@ def find_dependents(rules: Sequence[StartOrder]) -> dict[str, set[str]]:
     for rule in rules:
         for earlier in rule.after:
             dependents.setdefault(earlier, set()).update(rule.resources)
-    for sid in TopologicalSorter(dependents).static_order():
-        for later in tuple(dependents.get(sid, ())):
-            dependents[sid].update(dependents.get(later, ()))
-    return dependents
+    return close_transitively(dependents)
 
 
 def find_ordered_starts(snapshot: Snapshot, status: Status, rules: Sequence[StartOrder]) -> OrderedStarts:

@@ -173,6 +173,19 @@ CONVERGES = PropertyDeclaration(
     "Converges", "Once faults stop, every service runs or is stopped as requested, if its node's fate is known."
 )
 
+# ------------------------------------------------------------------------------------ operation: only simulations
+
+TRUTH = PropertyDeclaration(
+    "Truth", "Services and nodes are as the status shows them, and each service that is down has a warning."
+)
+AVAILABILITY = PropertyDeclaration(
+    "Availability",
+    "A service that could run somewhere runs, even while faults last, or a warning names the command for that.",
+)
+CALM = PropertyDeclaration(
+    "Calm", "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards."
+)
+
 # ------------------------------------------------------------------------------- possibilities: the model reaches them
 
 NO_DEADLOCK = PropertyDeclaration("NoDeadlock", "Every state has a successor.")

@@ -160,6 +160,7 @@ class LrmSemantics:
             protocol.POLICY_FREEZE: lambda c, n: TRUE if policy == "freeze" else FALSE,
             protocol.POLICY_MIGRATE: lambda c, n: TRUE if policy == "migrate" else FALSE,
             protocol.LOCK_LEFT_BEHIND: lambda c, n: c.lock[n] == "lrm",
+            protocol.WATCHDOG_DEFECT: lambda c, n: UNKNOWN if self.config.has("watchdog_refuses") else FALSE,
             protocol.JOB_READY: lambda c, n: unknown_if(some(service, lambda s: self.job_ready(c, n, s))),
             protocol.STOP_READY: lambda c, n: unknown_if(some(service, lambda s: self.stop_ready(c, n, s))),
             protocol.IDLE_TIMEOUT: lambda c, n: unknown_if(self._has_no_work(c, n)),

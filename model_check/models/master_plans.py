@@ -12,7 +12,14 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import filterfalse
 
 from hacore.protocol.table import Action, Fact, Row, Table
-from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED, disarm_table, node_table, service_table
+from hacore.protocol.tables import (
+    FENCED,
+    MAINTENANCE_REQUESTED,
+    SERVICES_MAY_HAVE_MOVED,
+    disarm_table,
+    node_table,
+    service_table,
+)
 from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, every, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
@@ -90,10 +97,12 @@ class MasterPlans:
             service_table.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
             service_table.NODE_OFF: lambda c, s: some(dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
             service_table.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
+            MAINTENANCE_REQUESTED: lambda c, s: c.maintenance_requested[c.node_of[s]],
             service_table.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
             service_table.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
             service_table.NEW_RELEASE_REQUESTED: requests_release_again,
             service_table.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
+            SERVICES_MAY_HAVE_MOVED: lambda c, s: FALSE,
             service_table.REBALANCE: self._if_allowed("move"),
             service_table.BETTER_NODE_FOUND: self._if_allowed("move"),
             service_table.MOVE_PAUSED: self._if_allowed("stop_fails"),
@@ -116,6 +125,7 @@ class MasterPlans:
             node_table.MEMBER: lambda c, n: TRUE,
             node_table.ABSENCE_TIMEOUT: lambda c, n: FALSE,
             node_table.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
+            node_table.LRM_LEAVING: lambda c, n: c.mode[n].isin("shutdown", "restart"),
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
             node_table.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
             FENCED: lambda c, n: c.lock[n] == "fencing",
@@ -132,7 +142,7 @@ class MasterPlans:
             disarm_table.ALL_RELEASED: lambda c: every(
                 self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
             ),
-            disarm_table.SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
+            SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
         }
 
     # ---------------------------------------------------------------------------------------------------- planning

@@ -206,6 +206,10 @@ DEVIATIONS: tuple[Deviation, ...] = (
     ProvedHarmless("unwritten changes reported", "Some events are repeated."),
     ProvedHarmless("one node check per round", "Its consequences come one round later."),
     ProvedHarmless(
+        "maintenance by last mode",
+        "A dead node is not shown as offline, and services may be stopped for a return that is undone at once.",
+    ),
+    ProvedHarmless(
         "disarmed before locks are free",
         "The disarm is reported slightly early: every LRM has released its lock, or is about to.",
     ),

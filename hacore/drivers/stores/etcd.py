@@ -32,9 +32,10 @@ from typing import Any
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
-from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport, read_health, read_space
+from hacore.drivers.stores.etcd_admin import SpaceReport, read_health, read_space
 from hacore.drivers.stores.etcd_connection import EtcdConnection, NoAnswerError, TlsFiles, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
+from hacore.evidence.observations import EtcdHealth
 from hacore.linux.clock import now_s
 from hacore.protocol.durations import CallTimeout
 from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable

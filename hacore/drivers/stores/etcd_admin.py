@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from base64 import b64encode
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import EtcdEndpoint, Message, NoAnswerError, TlsFiles
 from hacore.drivers.stores.etcd_gateway import Gateway
+from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.linux.clock import now_s
 
 CALL_TIMEOUT_S = 3.0
@@ -257,30 +258,6 @@ def _read_alarm(gateway: Gateway) -> bool | None:
     except (NoAnswerError, StoreError):
         return None
     return any(alarm.get("alarm") == "NOSPACE" for alarm in answer.get("alarms", ()))
-
-
-@dataclass(frozen=True, slots=True)
-class EtcdMemberHealth:
-    """An etcd member with a vote."""
-
-    name: str
-    url: str
-    problem: str
-    """Why it does not count for the quorum; "" if it does."""
-
-
-@dataclass(frozen=True, slots=True)
-class EtcdHealth:
-    """An etcd cluster as this machine sees it."""
-
-    members: Sequence[EtcdMemberHealth]
-    """Empty if etcd does not list them."""
-    expiry_s: Mapping[str, float]
-    """When each certificate expires, in seconds since 1970; by the name of its etcd member, or the client's file."""
-
-    def has_quorum_without(self, names: Collection[str]) -> bool:
-        left = [voter for voter in self.members if not voter.problem and voter.name not in names]
-        return 2 * len(left) > len(self.members)
 
 
 def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:

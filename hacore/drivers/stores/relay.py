@@ -16,8 +16,9 @@ import msgspec
 from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_admin import EtcdHealth, SpaceReport
+from hacore.drivers.stores.etcd_admin import SpaceReport
 from hacore.errors import HacoreError
+from hacore.evidence.observations import EtcdHealth
 from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 
 MAX_REQUEST_BYTES = 1024

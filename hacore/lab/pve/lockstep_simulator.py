@@ -37,7 +37,6 @@ from hacore.lab.pve.pve_daemons import PveCrm, PveLrm
 from hacore.lab.pve.pve_tables import PVE_TABLES, pve_timing
 from hacore.lab.pve.substitution import PVE_STATE_NAMES
 from hacore.lab.sim.cluster_state import MemoryStore, Services
-from hacore.lab.sim.event_log import EventLog
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.scenario_format import (
     COMMAND_INTERVAL_LOOPS,
@@ -47,6 +46,7 @@ from hacore.lab.sim.scenario_format import (
     initial_stats,
 )
 from hacore.lab.sim.simulated_host import describe_service, survives_migration
+from hacore.lab.sim.simulator_core import EventLog
 from hacore.protocol import properties
 from hacore.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
 from hacore.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration

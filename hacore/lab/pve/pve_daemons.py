@@ -29,7 +29,7 @@ from hacore.protocol.locks import ChangeTracker, heartbeat_key
 from hacore.protocol.requests import JSON, Accepted, Reply, RequestGenerator, ServiceFacts, Sleep, Snapshot, ask
 from hacore.protocol.table import Action, CompiledTable, Fact
 from hacore.protocol.tables.crm_table import WRITE_CHANGES
-from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.protocol.tables.watchdog_table import ACCEPT
 
@@ -109,6 +109,10 @@ class PveRoundState(RoundState):
         """Proxmox VE HA does not search for a service that is added again, so it needs no record of a removed one."""
         return record.state == UNREADABLE
 
+    def leave_untaken(self, sid: str, command: Command, reason: str) -> None:
+        """Proxmox VE HA drops a stop like any other command."""
+        self.refuse(command, reason)
+
     def note_moves(self) -> None:
         """Proxmox VE HA rebalances with whatever figures it has."""
 
@@ -134,8 +138,7 @@ def _is_just_fenced(case: ServiceStep) -> bool:
 
 
 def _is_ignoring(case: ServiceStep) -> bool:
-    request = case.round_state.status.disarm
-    return request is not None and request.mode == "ignore" and case.round_state.is_disarming()
+    return case.round_state.is_handed_over() and case.round_state.is_disarming()
 
 
 def _keep_command(case: ServiceStep) -> None:
@@ -257,6 +260,7 @@ class PveLrm(Lrm):
 
     evaluators: ClassVar[Evaluators[Any]] = {
         **Lrm.evaluators,
+        POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals),
         POLICY_MIGRATE: lambda lrm: lrm.duties.settings.shutdown_policy == "migrate",
         substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.backlog.waiting),
         substitution.STOP_UNTRIED: lambda lrm: lrm.jobs.stops.is_next_untried(),

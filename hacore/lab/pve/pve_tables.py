@@ -444,6 +444,7 @@ SERVICE_SUBSTITUTIONS = (
         "request. No freeze is ever renewed.",
         {
             **{f"service.{state}.disarm": () for state in _FREEZABLE_STATES if state != "request_stop"},
+            "service.stopped.disarm_lost": (),
             "service.request_stop.freeze": (),
             "service.freeze.acknowledge": (),
         },
@@ -699,6 +700,19 @@ MANAGER_SUBSTITUTIONS = (
             },
             "disarm.deferred.start": DISARM.copy_row(
                 "disarm.deferred.start", guard=~disarm_table.MOVE_OR_RECOVERY_PENDING & ~NODES_ALREADY_STEPPED
+            ),
+        },
+    ),
+    Substitution(
+        "maintenance by last mode",
+        "A node stays in maintenance while it is off, and is online for a moment if it returns in another mode.",
+        {
+            "node.unknown.maintenance": (),
+            "node.maintenance.lost": NODE.copy_row(
+                "node.maintenance.lost", guard=~node_table.ONLINE & ~node_table.LRM_MAINTENANCE
+            ),
+            "service.stopped.lost": SERVICE.copy_row(
+                "service.stopped.lost", guard=service_table.NODE_LOST & ~service_table.IN_MAINTENANCE
             ),
         },
     ),

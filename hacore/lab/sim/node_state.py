@@ -173,6 +173,8 @@ class Node:
     """Kinds of daemons that an operator has stopped. The init system does not restart them in this boot."""
     is_defective: bool = False
     """The node does not boot any more."""
+    has_watchdog: bool = True
+    """False: the hardware watchdog cannot be opened."""
     boot_number: int = 0
     clock_rate: float = 1.0
     clock_offset_s: float = 0.0

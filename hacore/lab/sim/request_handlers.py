@@ -467,7 +467,7 @@ class RequestHandler:
 
     def _open_hardware(self, mux: SimProcess, _: OpenHardware) -> tuple[bool, bool]:
         node = mux.node
-        if node.armed:
+        if node.armed or not node.has_watchdog:
             return False, False
         node.armed, node.opened_by = True, mux
         self._restart_timer(node, self.sim.timing.hardware_s)

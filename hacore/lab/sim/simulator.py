@@ -113,6 +113,8 @@ class Simulator(SimulatorCore):
         self.observers: list[ProcessObserver] = []
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
+        self.ends_slow_shutdowns = True
+        """Whether an operator powers off a node whose shutdown does not end."""
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
         self.finds_locks, self.resets_on_any_fault = finds_locks, resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
@@ -276,7 +278,8 @@ class Simulator(SimulatorCore):
                     self.power_off(name, "does not shut down")
                     self.power_on_later(name)
 
-            self.schedule(SHUTDOWN_TIMEOUT_S, force_off)
+            if self.ends_slow_shutdowns:
+                self.schedule(SHUTDOWN_TIMEOUT_S, force_off)
 
     def _shut_down_next(self, node: Node) -> None:
         for kind in ("lrm", "crm"):

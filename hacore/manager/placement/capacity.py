@@ -217,6 +217,8 @@ class Rank(NamedTuple):
     """The place of a service in the order in which services get nodes. Companions share it."""
 
     negated_priority: int = 0
+    prerequisites: int = 0
+    """How many other services must run first. Otherwise a service could take their room, and wait for them for ever."""
     negated_memory: int = 0
     """Larger services come first, because smaller ones fit into the gaps."""
     leader: str = ""
@@ -245,13 +247,24 @@ def make_budget(sizes: StaticStats, resources: Mapping[str, Resource], rules: Co
     """Return the budget in which services may have ``ratio`` times the memory of each node."""
     sized = {sid: size.maxmem for sid, size in sizes.services.items() if size.maxmem}
     memory, ranks = dict[str, int](), dict[str, Rank]()
-    for leader in {rules.leader_of(sid) for sid, resource in resources.items() if resource.priority or sid in sized}:
+    priorities = _inherit_priorities(resources, rules)
+    for leader in {rules.leader_of(sid) for sid, priority in priorities.items() if priority or sid in sized}:
         companions = {sid: sized.get(sid, 0) for sid in rules.companions(leader) if sid in resources}
-        rank = Rank(-max(resources[sid].priority for sid in companions), -sum(companions.values()), leader)
+        earlier = {other for sid in companions for other in rules.prerequisites.get(sid, ())} - companions.keys()
+        rank = Rank(-max(priorities[sid] for sid in companions), len(earlier), -sum(companions.values()), leader)
         ranks |= dict.fromkeys(companions, rank)
         memory |= companions if rank.negated_memory else {}
     limits = {node: int(size.maxmem * ratio) for node, size in sizes.nodes.items()}
     return Budget(limits, memory, frozenset(sid for sid in memory if resources[sid].state == "started"), ranks)
+
+
+def _inherit_priorities(resources: Mapping[str, Resource], rules: CompiledRules) -> dict[str, int]:
+    """Return the priority of each service: at least that of the services that cannot start without it."""
+    priorities = {sid: resource.priority for sid, resource in resources.items()}
+    for sid in resources.keys() & rules.prerequisites.keys():
+        for earlier in resources.keys() & rules.prerequisites[sid]:
+            priorities[earlier] = max(priorities[earlier], resources[sid].priority)
+    return priorities
 
 
 def find_occupied(record: ServiceRecord) -> tuple[str, ...]:

@@ -52,6 +52,20 @@ class NodeFilter(ABC):
         return bool(self.keep(placement, sid, frozenset({node})))
 
 
+class _DefectFilter(NodeFilter):
+    """Rejects the nodes that report that they cannot run services."""
+
+    advice = "run `hacore doctor` there"
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        defect = placement.checks.defects.get(node)
+        return f"{node} cannot run services, because {defect}" if defect else ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return nodes.difference(placement.checks.defects)
+
+
 class _RuleFilter(NodeFilter):
     """A filter that enforces one kind of rule."""
 
@@ -138,6 +152,7 @@ ROOM = _RoomFilter()
 
 FILTERS: tuple[NodeFilter, ...] = (
     STRICT_RULE,
+    _DefectFilter(),
     REPLICA,
     NODE_CHECK,
     APART,
@@ -382,6 +397,12 @@ class Placement:
         """Whether the node is online, and no filter makes the service leave it."""
         evicting = (node_filter for node_filter in FILTERS if node_filter.evicts)
         return node in self.online and all(node_filter.lets_stay(self, sid, node) for node_filter in evicting)
+
+    def can_start_again(self, sid: str) -> bool:
+        """Whether all services run without which this one or a companion would not start after a move."""
+        companions = self.rules.companions(sid)
+        needed = {earlier for companion in companions for earlier in self.rules.prerequisites.get(companion, ())}
+        return all(earlier in self._records and self._records[earlier].running for earlier in needed)
 
     def must_leave(self, sid: str, node: str) -> bool:
         """Whether the service must leave its node, because another one stays from which it must be kept apart.

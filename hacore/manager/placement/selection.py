@@ -15,7 +15,8 @@ and a step that would leave no candidate is skipped, so a preference never costs
 A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
 it starts after them. If it has failed on all nodes recently, it returns to its companions, and is retried there.
 
-Without ``failback``, a service that may stay moves only to join its companions.
+Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
+order would keep it from starting again.
 
 A service stays on a node that fails a check until there is evidence that the others are better: see
 :mod:`hacore.manager.node_checks`.
@@ -201,7 +202,8 @@ def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned:
         bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
         source = records[bundle[0]].node
         places = {(records[sid].state, records[sid].node) for sid in bundle}
-        if source in placement.online and places == {("started", source)} and not any(sid in pinned for sid in bundle):
+        can_move = placement.can_start_again(leader) and not any(sid in pinned for sid in bundle)
+        if source in placement.online and places == {("started", source)} and can_move:
             yield bundle[0], bundle, source
 
 

@@ -23,6 +23,9 @@ FENCED = Fact("FENCED", FactSource.READ, "The node's lock is held for fencing.")
 MAINTENANCE_REQUESTED = Fact(
     "MAINTENANCE_REQUESTED", FactSource.READ, "The manager status requests maintenance for the node."
 )
+SERVICES_MAY_HAVE_MOVED = Fact(
+    "SERVICES_MAY_HAVE_MOVED", FactSource.READ, "The disarm's mode is ignore: operators may have moved services."
+)
 
 HEARTBEAT = Action(
     "HEARTBEAT",

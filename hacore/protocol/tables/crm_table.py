@@ -49,7 +49,7 @@ ELIGIBLE = Fact(
     "ELIGIBLE",
     FactSource.READ,
     "There is work (a service, a stale record, a maintenance or disarm request, a command), and no service of this "
-    "node is in fence.",
+    "node is in fence, unless each other node is lost or has such a service, too.",
 )
 RETIRE_DUE = Fact(
     "RETIRE_DUE", FactSource.READ, "For more rounds than the limit, nothing was configured and there was nothing to do."

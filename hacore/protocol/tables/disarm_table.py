@@ -6,6 +6,7 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 from __future__ import annotations
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.protocol.tables import SERVICES_MAY_HAVE_MOVED
 
 THEORY = """
 For work on the network an operator disarms the cluster: no watchdog may fire, so no service can be guarded, so hacore
@@ -23,9 +24,6 @@ MOVE_OR_RECOVERY_PENDING = Fact(
 )
 ALL_RELEASED = Fact(
     "ALL_RELEASED", FactSource.READ, "Every online node's LRM has published mode disarm, and its lock is free."
-)
-SERVICES_MAY_HAVE_MOVED = Fact(
-    "SERVICES_MAY_HAVE_MOVED", FactSource.READ, "The disarm's mode is ignore: operators may have moved services."
 )
 
 SET_REQUEST = Action("SET_REQUEST", Scope.LOCAL, "The manager status holds the disarm request with its mode.")

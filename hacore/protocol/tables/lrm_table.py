@@ -50,7 +50,9 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
 10. A shutdown stops the services in every state. Without the store, the stops last at most as long as the lease, and a
     kill then verifies that nothing is left. Frozen services are guarded again first, so that the master learns of their
     stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog: such a stop starts
-    nothing, and is not reported, so no master relies on it.
+    nothing, and is not reported, so no master relies on it. If a stop keeps failing, the LRM drains its node instead,
+    so that the master can move the other services.
+11. An LRM that cannot open its watchdog reports that defect, and keeps trying. The master treats its node as lost.
 """
 
 # ---------------------------------------------------------------------------------------------------------- facts
@@ -78,10 +80,14 @@ NOTHING_GUARDED = Fact(
 )
 DISARM_REQUESTED = Fact("DISARM_REQUESTED", FactSource.READ, "The manager status holds a disarm request.")
 POLICY_FREEZE = Fact(
-    "POLICY_FREEZE", FactSource.READ, "The shutdown policy freezes services for the kind of shutdown requested."
+    "POLICY_FREEZE",
+    FactSource.READ,
+    "The shutdown policy freezes services for the kind of shutdown requested, and they are not being moved instead.",
 )
 POLICY_MIGRATE = Fact(
-    "POLICY_MIGRATE", FactSource.READ, "The shutdown policy moves services away before a shutdown, and they can move."
+    "POLICY_MIGRATE",
+    FactSource.READ,
+    "The shutdown policy moves services away before a shutdown, or a stop for it keeps failing; and they can move.",
 )
 MODE_ACTIVE = Fact("MODE_ACTIVE", FactSource.READ, "This LRM's published mode is active.")
 MODE_IDLE = Fact("MODE_IDLE", FactSource.READ, "This LRM's published mode is idle.")
@@ -96,6 +102,7 @@ NO_FREEZE_PENDING = Fact(
     "not freeze any more services here.",
 )
 LOCK_LEFT_BEHIND = Fact("LOCK_LEFT_BEHIND", FactSource.READ, "The node's lock is still this node's own.")
+WATCHDOG_DEFECT = Fact("WATCHDOG_DEFECT", FactSource.READ, "This node reports that it cannot open its watchdog.")
 JOB_READY = Fact("JOB_READY", FactSource.READ, "A record of this node needs a worker, and a worker may be started.")
 STOP_READY = Fact(
     "STOP_READY", FactSource.READ, "A service here is not yet stopped for the shutdown, and a worker may be started."
@@ -415,7 +422,13 @@ WAIT_ROWS = (
     Row(
         "lrm.wait.fenced", "wait_for_agent_lock", FENCE_REQUESTED, "wait.round_done", why="not before the fence is done"
     ),
-    Row("lrm.wait.needed", "wait_for_agent_lock", ACTIVE_SERVICES | FROZEN_SERVICES, "wait.arming"),
+    Row(
+        "lrm.wait.needed",
+        "wait_for_agent_lock",
+        ACTIVE_SERVICES | FROZEN_SERVICES | WATCHDOG_DEFECT,
+        "wait.arming",
+        why="only a watchdog that has been opened ends the report of its defect",
+    ),
     Row(
         "lrm.wait.set_mode_maintenance",
         "wait_for_agent_lock",

@@ -6,7 +6,7 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 from __future__ import annotations
 
 from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
-from hacore.protocol.tables import FENCED
+from hacore.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 
 THEORY = """
 The master keeps one record per service. In each of its rounds, every record takes steps through this table until no
@@ -111,13 +111,14 @@ NODE_ONLINE = Fact("NODE_ONLINE", FactSource.READ, "The service's node is online
 NODE_LOST = Fact(
     "NODE_LOST",
     FactSource.READ,
-    "The service's node was last seen online longer ago than the offline delay, or an operator requests its fencing.",
+    "The service's node was last seen online longer ago than the offline delay, or reports that it cannot run "
+    "services, or an operator requests its fencing.",
 )
 NODE_OVERDUE = Fact(
     "NODE_OVERDUE",
     FactSource.READ,
-    "The service's node was last seen online longer ago than a reboot may take; or it is lost, and its LRM has "
-    "published mode shutdown.",
+    "The service's node was last seen online longer ago than a reboot may take, or reports that it cannot run "
+    "services; or it is lost, and its LRM has published mode shutdown.",
 )
 NODE_OFF = Fact(
     "NODE_OFF",
@@ -503,10 +504,17 @@ STOP_ROWS = (
         do=(ADOPT_CONFIGURED_NODE, NEW_REQUEST_ID),
         why="it does not run, so its node can simply be changed",
     ),
+    Row(
+        "service.stopped.disarm_lost",
+        "stopped",
+        DISARMING & NODE_LOST & ~SERVICES_MAY_HAVE_MOVED,
+        "stopped",
+        why="a freeze would forget that it does not run, and no LRM would end that freeze",
+    ),
     Row("service.stopped.disarm", "stopped", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
     *move_command_rows("stopped"),
     Row("service.stopped.disabled", "stopped", WANT_DISABLED, "stopped"),
-    Row("service.stopped.lost", "stopped", NODE_LOST & ~IN_MAINTENANCE, "fence"),
+    Row("service.stopped.lost", "stopped", NODE_LOST & ~IN_MAINTENANCE & ~MAINTENANCE_REQUESTED, "fence"),
     Row(
         "service.stopped.start",
         "stopped",

@@ -70,7 +70,6 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (RefusedError, lambda api: api.add(WEB, "node1", command="x")),
         (RefusedError, lambda api: api.migrate(WEB, "node1")),
         (RefusedError, lambda api: api.restart("proc:db")),
-        (RefusedError, lambda api: api.arm()),
     ],
 )
 def test_errors_are_typed_and_change_nothing(

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from hacore.api.goals import disarm_progress
+from hacore.api.goals import disarm_progress, evacuation_progress
 from hacore.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.protocol.requests import JSON, Document, Snapshot, Unavailable
@@ -27,8 +27,8 @@ def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queue
     assert cluster.queued_commands() == [queued]
 
 
-def test_arm_requires_a_disarmed_cluster(cluster: FakeCluster) -> None:
-    assert cluster.run_refused("arm") == "the cluster is not disarmed"
+def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
+    cluster.run_ok("arm", "--wait", "1")
     cluster.run_ok("disarm")
     cluster.run_ok("arm")
     assert cluster.queued_commands() == ["disarm-ha freeze", "arm-ha"]
@@ -36,6 +36,7 @@ def test_arm_requires_a_disarmed_cluster(cluster: FakeCluster) -> None:
 
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
+    cluster.run_ok("disarm", "--wait", "1")
     assert "already disarmed (mode freeze)" in cluster.run_refused("disarm", "--mode", "ignore")
     assert "no service can move; run `hacore arm`" in cluster.run_refused("node-maintenance", "enable", "node1")
     cluster.run_ok("arm")
@@ -66,11 +67,21 @@ def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
     assert result.stderr.splitlines()[-1] == "node1: online"
 
 
-def test_wait_sees_maintenance_refused(populated_cluster: FakeCluster) -> None:
-    with populated_cluster.run_master(online=frozenset({"node1", "node2"})):
-        result = populated_cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
-    assert result.exit_code == 1
-    assert "refused: node3 is not online" in result.stderr
+def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
+    with cluster.run_master(online=frozenset({"node1", "node2"})):
+        for _ in range(2):
+            result = cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
+            assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "node3: unknown, no active services")
+
+
+@pytest.mark.parametrize(("results", "is_done"), [({}, None), ({"1": "success"}, True)])
+def test_maintenance_waits_for_a_frozen_service_unless_it_was_stopped(
+    cluster: FakeCluster, results: dict[str, str], is_done: bool | None
+) -> None:
+    frozen = {"state": "freeze", "node": "node3", "request_id": "1"}
+    cluster.put(STATUS, {"nodes": {"node3": "maintenance"}, "maintenance": ["node3"], "services": {"proc:a": frozen}})
+    cluster.put("lrm/node3", {"results": results})
+    assert evacuation_progress("node3", cluster.snapshot()).done is is_done
 
 
 def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:

@@ -57,7 +57,7 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
         "add proc:web --command x",
         "add proc:new --node node9 --command x",
         "set proc:web --set unknown=1",
-        "stop proc:old",
+        "stop proc:none",
         "restart proc:old",
         "remove proc:web",
         "rules remove other",

@@ -408,12 +408,17 @@ def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -
     [
         ("proc:x", "there is no service proc:x"),
         ("proc:own", "is ignored"),
-        ("proc:db", "requested state of proc:db is already stopped"),
-        ("proc:old", "requested state of proc:old is already disabled"),
     ],
 )
 def test_impossible_stops_are_refused(populated_cluster: FakeCluster, sid: str, reason: str) -> None:
     assert reason in populated_cluster.run_refused("stop", sid)
+
+
+@pytest.mark.parametrize(("sid", "state"), [("proc:db", "stopped"), ("proc:old", "disabled")])
+def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: str) -> None:
+    with populated_cluster.run_master():
+        populated_cluster.run_ok("stop", sid, "--wait", "10")
+    assert populated_cluster.value(RESOURCES)[sid]["state"] == state
 
 
 @pytest.mark.parametrize("words", [("--timeout", "-1"), ("--timeout", "soon"), ("--wait", "-1"), ("--wait", "nan0")])

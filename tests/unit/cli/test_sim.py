@@ -148,7 +148,7 @@ def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
     assert result.exit_code == 0, result.stdout
     assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
     refused = run("faults", "--kind", "flood")
-    assert (refused.exit_code, "(known: configure, copy, " in refused.stderr) == (2, True)
+    assert (refused.exit_code, "(known: all, cluster_shutdown, configure, " in refused.stderr) == (2, True)
 
 
 def test_idle_time_is_reported_separately() -> None:
@@ -244,4 +244,4 @@ def test_targeted_faults_find_a_changed_row(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_most_severe_failure_determines_the_exit_code() -> None:
-    assert list(sim_commands.EXIT_CODES.values()) == [14, 12, 13]
+    assert list(sim_commands.EXIT_CODES.values()) == [14, 12, 13, 13]

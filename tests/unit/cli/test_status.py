@@ -13,8 +13,8 @@ from hacore.api import status_reader
 from hacore.api.cluster import Cluster
 from hacore.api.node_queries import PeerStatus
 from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
-from hacore.drivers.stores.etcd_admin import EtcdHealth, EtcdMemberHealth
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.explain.conditions import format_age
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
@@ -156,9 +156,8 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
 @pytest.mark.parametrize("is_shut_down", [False, True])
 def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster, is_shut_down: bool) -> None:
     record = {"state": "stopped", "node": "node1", "request_id": "1"}
-    active_cluster.put(
-        STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, "shutdown": is_shut_down}
-    )
+    phase = {"shutdown": True} if is_shut_down else {"awaited_nodes": ["node1"]}
+    active_cluster.put(STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, **phase})
     active_cluster.put("commands", {})
     assert (("stopped_for_reboot", "proc:a") in read_warnings(active_cluster)) is not is_shut_down
     answer = " ".join(active_cluster.run("why", "waiting", "proc:a").output.split())
@@ -453,9 +452,9 @@ def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object]
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.api.control.time_of_day_s", lambda: 1000.0)
     monkeypatch.setattr("hacore.cli.status_commands.time_of_day_s", lambda: 1300.0)
-    cluster.run_ok("node-maintenance", "enable", "node2")
+    cluster.run_ok("fencing", "off", "node2", "--yes")
     cluster.run_round({}, frozenset({"node1"}))
-    assert "node2 is not online  5 min ago" in cluster.run_ok("status")
+    assert "fencing would change nothing  5 min ago" in cluster.run_ok("status")
 
 
 def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeCluster) -> None:

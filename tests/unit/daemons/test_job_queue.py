@@ -481,8 +481,15 @@ def test_failed_stop_is_retried() -> None:
     assert node.spawn(stop=True) == "shutdown proc:a"
 
 
-def test_restarted_service_must_be_stopped_again() -> None:
+def test_service_is_not_started_after_its_stop_for_a_shutdown() -> None:
     node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn(stop=True)
+    node.end("proc:a", "success")
+    assert node.spawn() == ""
+
+
+def test_service_must_be_stopped_again_after_another_job() -> None:
+    node = QueueHarness(a=make_record("n1", "new"))
     node.spawn(stop=True)
     node.end("proc:a", "success")
     node.spawn()

@@ -16,7 +16,7 @@ from hacore.api.status_reader import build_status
 from hacore.config.store_backends import CorosyncError, SqliteBackend
 from hacore.documents.checks import UNMONITORED
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS
-from hacore.drivers.stores.etcd_admin import EtcdHealth, EtcdMemberHealth
+from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
@@ -135,6 +135,10 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.MACHINE_REFUSED: Example(documents=REFUSED_MACHINE),
     WarningCode.NODE_FENCING: Example(nodes={"node1": "fence"}),
     WarningCode.NODE_OFFLINE: Example(nodes=NODE1_LOST),
+    WarningCode.NODE_DEFECTIVE: Example(documents={"defects/node1": {"watchdog": "its watchdog cannot be opened"}}),
+    WarningCode.NODE_SHUTTING_DOWN: Example(
+        lrm={"mode": "shutdown"}, documents={"lock/agent/node1": Lock("node1", 1, 0, 9.0).to_document()}
+    ),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
     WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),
     WarningCode.NODE_CHECK_FAILING: Example(
@@ -174,7 +178,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.NO_RECOVERY_NODE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
     WarningCode.NODE_UNSUITABLE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
     WarningCode.NO_ROOM: in_state("request_start", config={"memory": "2G"}, documents=SMALL_NODES),
-    WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST),
+    WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"awaited_nodes": ["node1"]}),
     WarningCode.SERVICE_FROZEN: in_state("freeze"),
     WarningCode.NO_SUCH_NODE: Example(record={"state": "new", "node": "typo", "running": False}),
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),

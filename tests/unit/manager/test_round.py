@@ -96,6 +96,7 @@ class NodeCase:
 FENCE_EVENTS = ("node_state", "fence_started")
 CASES = [
     NodeCase("node.unknown.fence", "unknown", "fence", "lost", service_in_fence=True, expected_events=FENCE_EVENTS),
+    NodeCase("node.unknown.maintenance", "unknown", "maintenance", maintenance_requested=True),
     NodeCase("node.unknown.online", "unknown", "online"),
     NodeCase("node.unknown.gone", "unknown", "gone", "lost", member=False),
     NodeCase("node.unknown.wait", "unknown", "unknown", "lost", expected_events=()),
@@ -113,7 +114,8 @@ CASES = [
         expected_events=FENCE_EVENTS,
     ),
     NodeCase("node.maintenance.back", "maintenance", "online"),
-    NodeCase("node.maintenance.lost", "maintenance", "unknown", "away"),
+    NodeCase("node.maintenance.lost", "maintenance", "unknown", "away", mode="maintenance"),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="shutdown", expected_events=()),
     NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="maintenance", expected_events=()),
     NodeCase("node.maintenance.stay", "maintenance", "maintenance", maintenance_requested=True, expected_events=()),
     NodeCase(

@@ -428,6 +428,15 @@ CASES = [
         requested_state="stopped",
         resource={"node": "n2"},
     ),
+    ServiceCase(
+        "service.stopped.disarm_lost",
+        record("stopped"),
+        record("stopped", node="n1"),
+        disarm=True,
+        requested_state="disabled",
+        node="lost",
+        keeps_request_id=True,
+    ),
     ServiceCase("service.stopped.disarm", record("stopped"), FROZEN, disarm=True, requested_state="stopped"),
     ServiceCase(
         "service.stopped.migrate",

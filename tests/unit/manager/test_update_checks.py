@@ -41,6 +41,12 @@ def test_healthy_node_may_be_updated_despite_problems_elsewhere() -> None:
     assert refusal_reason(snapshot(), "node1") == ""
 
 
+def test_service_that_waits_for_room_neither_prevents_an_update_nor_fails_it() -> None:
+    waiting = snapshot(**{STATUS: web(state="request_start", running=False)})
+    assert refusal_reason(waiting, "node1") == ""
+    assert first_difference(waiting, snapshot(), "node1") == ""
+
+
 def test_update_without_services_needs_no_master() -> None:
     empty: dict[str, Any] = {MEMBERS: ["node1"], RESOURCES: {}, STATUS: {}, MANAGER_LOCK_KEY: None}
     assert refusal_reason(snapshot(**empty), "node1") == ""

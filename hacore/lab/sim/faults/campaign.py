@@ -15,13 +15,15 @@ from typing import Any
 
 from hacore.errors import ArgumentError, NotFoundError
 from hacore.lab.sim.faults import fault_injection as rates
-from hacore.lab.sim.faults.fault_injection import Fault, FaultRun, assign_round_robin
+from hacore.lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
 from hacore.lab.sim.faults.targeted_faults import MAX_SEEDS_SCANNED, TargetPoint, find_targets, make_targeted_run
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.lab.sim.trace_writer import write_traces
+from hacore.protocol import properties
 from hacore.protocol.table import Table
 
 MAX_RUNS = 200
+OPERATION_PROPERTIES = {it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM)}
 
 
 @dataclass(frozen=True)
@@ -29,7 +31,7 @@ class Failure:
     """How a run failed."""
 
     kind: str
-    """``safety``, ``liveness`` or ``crash``."""
+    """``safety``, ``liveness``, ``operation`` or ``crash``."""
     name: str
     """The violated property, or the exception's type. Equal names mean the same failure."""
     text: str
@@ -43,7 +45,8 @@ def find_failure(run: FaultRun) -> Failure | None:
     try:
         run.run()
     except ViolationError as problem:
-        kind, name, text = "safety", problem.name, str(problem)
+        kind = "operation" if problem.name in OPERATION_PROPERTIES else "safety"
+        name, text = problem.name, str(problem)
     except ConvergenceError as problem:
         kind, name, text = "liveness", problem.name, str(problem)
     except Exception as problem:
@@ -122,7 +125,7 @@ class Campaign:
 
     def check_kinds(self) -> None:
         """Raise ArgumentError if a kind of fault is unknown."""
-        known = self._make_run(0).injector.actions
+        known = {*self._make_run(0).injector.actions, ALL_KINDS}
         if unknown := [kind for kind in self.kinds if kind not in known]:
             raise ArgumentError(f"unknown kind of fault '{unknown[0]}' (known: {', '.join(sorted(known))})")
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
-from hacore.documents.rules import CheckOfNode, NodeCheck
+from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, StartOrder
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.lab.sim.cluster_state import name_part
 from hacore.lab.sim.mirror import Mirror
@@ -17,6 +17,8 @@ from hacore.lab.sim.simulator import Simulator
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
 MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
+EXTRA_SIDS = ("ct:8", "ct:9")
+DRAWN_RULES = ("home", "order")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
@@ -69,6 +71,68 @@ class FaultActions:
         self.actions["replica_link"] = self._cut_replica_link
         self.actions["replica_disk"] = self._fail_replica_disk
         self.actions["replica_primary"] = self._lose_primary
+        self.actions["rules"] = self._set_rules
+        self.actions["cluster_shutdown"] = self._shut_down_cluster
+        self.actions["dead"] = partial(self._disable_node, self._destroy_node)
+        self.actions["isolated"] = partial(self._disable_node, self._isolate_node)
+        self.actions["no_watchdog"] = partial(self._disable_node, self._remove_watchdog)
+        self.actions["unstoppable"] = self._block_stops_for_good
+        self.has_lasting_faults = False
+        """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
+        self._disabled_nodes: set[str] = set()
+
+    def end_lasting_faults(self) -> None:
+        """Repair the hardware, and remove the rules that would keep a service from moving on a command."""
+        for name in self._disabled_nodes:
+            self.sim.nodes[name].is_defective, self.sim.nodes[name].has_watchdog = False, True
+        self._disabled_nodes.clear()
+        self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
+        rules = self.sim.store[RULES].value or {}
+        if not rules.keys().isdisjoint(DRAWN_RULES):
+            self.sim.write(RULES, {id_: rule for id_, rule in rules.items() if id_ not in DRAWN_RULES})
+
+    def _disable_node(self, inject: Callable[[str], str]) -> str:
+        """Inject a lasting fault, unless it would hit the last healthy node."""
+        name = self._pick_node()
+        if self._disabled_nodes | {name} == self.sim.nodes.keys():
+            return ""
+        self._disabled_nodes.add(name)
+        self.has_lasting_faults = True
+        return inject(name)
+
+    def _destroy_node(self, name: str) -> str:
+        self.sim.nodes[name].is_defective = True
+        self.sim.power_off(name, "power")
+        return f"{name} fails for good"
+
+    def _isolate_node(self, name: str) -> str:
+        self.sim.cut(name)
+        return f"{name} is cut off for good"
+
+    def _remove_watchdog(self, name: str) -> str:
+        """Let the next attempt to open the watchdog fail, as after a boot with a kernel that lacks its module."""
+        self.sim.nodes[name].has_watchdog = False
+        return f"the watchdog of {name} can no longer be opened"
+
+    def _block_stops_for_good(self) -> str:
+        sid = self._pick_sid()
+        self.sim.services.stuck.add(sid)
+        self.has_lasting_faults, self.sim.ends_slow_shutdowns = True, False
+        return f"{sid} can no longer be stopped or moved"
+
+    def _set_rules(self) -> str:
+        """Let one service prefer a node, and start only after another one."""
+        if len(sids := sorted(self.operator.resources.keys() - EXTRA_SIDS)) <= 1:
+            return ""
+        (later, earlier), node = self.rng.sample(sids, 2), self._pick_node()
+        drawn = {"home": NodeAffinity([later], {node: 1}), "order": StartOrder([later], [earlier], strict=True)}
+        self.sim.write(RULES, (self.sim.store[RULES].value or {}) | dump(drawn))
+        self.has_lasting_faults = True
+        return f"an operator lets {later} prefer {node}, and start after {earlier}"
+
+    def _shut_down_cluster(self) -> str:
+        self.has_lasting_faults = True
+        return self._give_command("shutdown-cluster")
 
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()
@@ -276,8 +340,8 @@ class FaultActions:
     def _fail_node_check(self) -> str:
         """Let all services need a check, and let it fail on some nodes."""
         rule = NodeCheck([*self.operator.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
-        if not self.sim.store[RULES].value:
-            self.sim.write(RULES, dump({"gateway": rule}))
+        if "gateway" not in (rules := self.sim.store[RULES].value or {}):
+            self.sim.write(RULES, {**rules, "gateway": dump(rule)})
         names = self.rng.sample(sorted(self.sim.nodes), self.rng.randint(1, len(self.sim.nodes)))
         fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
         outcomes, keys = self.sim.services.check_outcomes, [(name, "gateway") for name in names]
@@ -376,4 +440,4 @@ class FaultActions:
 
     def _pick_extra_sid(self) -> str:
         """Return a service that is added and removed during the run."""
-        return self.rng.choice(["ct:8", "ct:9"])
+        return self.rng.choice(EXTRA_SIDS)

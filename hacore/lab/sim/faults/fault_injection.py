@@ -19,6 +19,7 @@ from typing import Any
 
 from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
 from hacore.lab.sim.faults.fault_actions import FaultActions
+from hacore.lab.sim.faults.operation_checker import OperationChecker
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.simulator import Simulator
@@ -30,6 +31,8 @@ from hacore.protocol.requests import Request, Transact
 
 FAULT_KIND_PROBABILITY = 0.45
 """The probability that a kind of fault occurs in a fault phase."""
+ALL_KINDS = "all"
+"""In place of a kind: each fault phase draws from all kinds, not only from the default ones."""
 PAUSE_RATES = (0, 0, 0.0005, 0.002, 0.01)
 """The probability of a pause before each request; each fault phase draws one."""
 KILL_RATES = (0, 0, 0, 0.0005)
@@ -110,10 +113,15 @@ class FaultRun:
         self.services, self.duration_s = services, duration_s
         self.sim = Simulator(seed, **{"timing": TIMING, **options})
         self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
+        self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
+        self.checks_operation = options.keys() <= {"nodes", "timing"}
+        """Whether Truth, Availability and Calm are checked. Variants of the protocol need only be safe and converge."""
 
     def run(self, *, converge: bool = True) -> Simulator:
         """Run to the end. Raises ViolationError, or ConvergenceError if ``converge``."""
         sim = self.sim
+        if self.checks_operation:
+            sim.observers.append(self.operation)
         try:
             sim.start_cluster(self.services)
             if _declares_single_services(sim.seed):
@@ -125,14 +133,23 @@ class FaultRun:
                 idle_s = self.injector.start_faults(phase_s)
                 sim.run(phase_s)
                 self.injector.stop_faults()
-                advance(sim, min(idle_s, end_s - sim.now))
+                idle_s = min(idle_s, end_s - sim.now)
+                advance(sim, idle_s)
                 if converge:
-                    self.injector.check_convergence()
+                    self._check_after_faults(idle_s)
                 if sim.now >= end_s:
                     return sim
         except (ViolationError, ConvergenceError) as problem:
             problem.add_note(sim.format_log())
             raise
+
+    def _check_after_faults(self, idle_s: float) -> None:
+        """Check the cluster as the faults have left it, and after an operator has repaired everything."""
+        if self.checks_operation and (self.injector.has_lasting_faults or idle_s >= self.operation.limit_s):
+            self.operation.check_availability()
+        self.injector.check_convergence()
+        if self.checks_operation:
+            self.operation.check_truth()
 
     def _declare_some_services(self) -> None:
         """Declare about half of the services safe to kill. Examinations find nothing against the others."""
@@ -173,11 +190,7 @@ class FaultInjector(FaultActions):
         self._phases += 1
         sim = self.sim
         rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
-        self.active_kinds = (
-            self.fault_kinds
-            or [name for name in self.default_kinds if rng.random() < FAULT_KIND_PROBABILITY]
-            or self.default_kinds
-        )
+        self.active_kinds = self._draw_kinds(rng)
         self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
         self.fault_interval_s, sim.slow_call_probability = (
             rng.choice(MEAN_FAULT_INTERVALS_S),
@@ -194,6 +207,12 @@ class FaultInjector(FaultActions):
             name = f"clone {self._phases}"
             self._inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
         return rng.uniform(0, MAX_IDLE_S)
+
+    def _draw_kinds(self, rng: Random) -> Sequence[str]:
+        if self.fault_kinds and ALL_KINDS not in self.fault_kinds:
+            return self.fault_kinds
+        kinds = list(self.actions) if self.fault_kinds else self.default_kinds
+        return [name for name in kinds if rng.random() < FAULT_KIND_PROBABILITY] or kinds
 
     def stop_faults(self) -> None:
         """Inject no further faults. Current faults last until their end."""
@@ -265,6 +284,7 @@ class FaultInjector(FaultActions):
         """End all faults, and let an operator repair what only an operator can. Raises ConvergenceError."""
         sim = self.sim
         self.stop_faults()
+        self.end_lasting_faults()
         sim.services.failing.clear()
         sim.services.stuck.clear()
         sim.services.hidden.clear()
@@ -325,6 +345,8 @@ class FaultInjector(FaultActions):
                 self.sim.boot(name)
         if operator.status.get("disarm"):
             operator.give_command("arm-ha")
+        if operator.status.get("shutdown"):
+            operator.give_command("resume-cluster")
         for name in operator.status.get("maintenance", []):
             operator.give_command(f"disable-node-maintenance {name}")
         for sid, resource in operator.resources.items():

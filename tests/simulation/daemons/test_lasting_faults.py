@@ -1,0 +1,306 @@
+"""Faults that last, with the real daemons in the simulator: nothing stays down in silence, or is stopped in vain."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, ClassVar
+
+import pytest
+
+from hacore.daemons.base import Evaluators
+from hacore.daemons.lrm import Lrm
+from hacore.documents.rules import NodeAffinity, Rule, StartOrder
+from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.explain.conditions import WarningCode, find_conditions
+from hacore.lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
+from hacore.lab.sim.faults.operation_checker import OperationChecker
+from hacore.lab.sim.skip_idle import advance
+from hacore.lab.sim.state_checker import ViolationError
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+APP, DB, OTHER = SIDS
+LIMIT_S = 90.0
+GIB = 2**30
+
+
+class CheckedCluster(SimulatedCluster):
+    """APP runs on n1, DB on n2 and OTHER on n3. Calm is checked all the time."""
+
+    def __init__(self, *sids: str, **options: Any) -> None:
+        super().__init__(*sids, timing=TIMING, **options)
+        self.checker = OperationChecker(self.sim, LIMIT_S)
+        self.sim.observers.append(self.checker)
+        self.sim.ends_slow_shutdowns = False
+
+    def settle(self) -> None:
+        """Let the cluster react without an operator, and check that its status is true."""
+        advance(self.sim, LIMIT_S)
+        self.checker.check_truth()
+
+    def give(self, command: str) -> None:
+        self.operator.give_command(command)
+        self.sim.run(8)
+
+    def set_rules(self, **rules: Rule) -> None:
+        self.sim.write(RULES, dump(rules))
+
+    def list_warnings(self, subject: str) -> list[WarningCode]:
+        conditions = find_conditions(self.checker.read_view())
+        return [it.code for it in conditions if it.subject == subject and it.code.is_warning]
+
+    def is_running_elsewhere(self, sid: str, node: str) -> bool:
+        return self.operator.is_running(sid) and self.operator.find_nodes(sid) != [node]
+
+
+def boot_without_watchdog(cluster: CheckedCluster) -> None:
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.nodes["n1"].has_watchdog = False
+    cluster.sim.boot("n1")
+
+
+def cut_all_power_and_lose_watchdog(cluster: CheckedCluster) -> None:
+    for name in cluster.sim.nodes:
+        cluster.sim.power_off(name, "power")
+    cluster.sim.nodes["n1"].has_watchdog = False
+    for name in cluster.sim.nodes:
+        cluster.sim.boot(name)
+
+
+def reboot_without_watchdog(cluster: CheckedCluster) -> None:
+    cluster.sim.nodes["n1"].has_watchdog = False
+    cluster.sim.shut_down("n1", "reboot")
+
+
+@pytest.mark.parametrize("fault", [cut_all_power_and_lose_watchdog, reboot_without_watchdog])
+def test_node_without_a_watchdog_loses_its_services(fault: Callable[[CheckedCluster], None]) -> None:
+    cluster = CheckedCluster()
+    fault(cluster)
+    cluster.settle()
+    assert cluster.is_running_elsewhere(APP, "n1")
+    assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
+
+
+def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(home=NodeAffinity([APP], {"n1": 1}))
+    boot_without_watchdog(cluster)
+    cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    boot_without_watchdog(cluster)
+    cluster.operator.give_command(f"relocate {DB} n1")
+    cluster.assert_never(20, lambda: not cluster.operator.is_running(APP, DB))
+    cluster.sim.nodes["n1"].has_watchdog = True
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n1"])
+    assert cluster.list_warnings("n1") == []
+
+
+def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
+    cluster.operator.configure("ct:stuck", Resource("n1"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:stuck"))
+    cluster.sim.services.stuck.add("ct:stuck")
+    cluster.sim.shut_down("n1", how)
+    cluster.wait_until(10, lambda: not cluster.operator.find_nodes(sid))
+
+
+@pytest.mark.parametrize(("how", "sid"), [("shutdown", APP), ("reboot", "vm:1")])
+def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: str) -> None:
+    cluster = CheckedCluster(sid)
+    shut_down_with_stuck_service(cluster, how, sid)
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(sid) == ["n1"])
+    cluster.checker.check_truth()
+    assert cluster.is_running_elsewhere(sid, "n1")
+    cluster.sim.services.stuck.clear()
+    cluster.wait_until(LIMIT_S, lambda: not cluster.sim.nodes["n1"].powered)
+
+
+def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
+    cluster = CheckedCluster()
+    for name in ("n2", "n3"):
+        cluster.sim.power_off(name, "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(OTHER) == ["n1"])
+    shut_down_with_stuck_service(cluster)
+    cluster.sim.run(30)
+    cluster.sim.boot("n2")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n2"])
+
+
+@pytest.mark.parametrize("how", ["shutdown", "reboot"])
+def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: str) -> None:
+    cluster = CheckedCluster()
+    cluster.operator.configure("ct:pinned", Resource("n1"))
+    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
+    shut_down_with_stuck_service(cluster, how)
+    cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    assert not cluster.checker.read_view().services["ct:pinned"].running
+    cluster.assert_never(60, lambda: not cluster.operator.is_running(APP))
+
+
+@pytest.mark.parametrize("marked", [["n1"], ["n1", "n2"]])
+def test_last_nodes_complete_their_own_fencing(marked: list[str]) -> None:
+    cluster = CheckedCluster()
+    for name in cluster.sim.nodes.keys() - marked:
+        cluster.sim.power_off(name, "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+    for name in marked:
+        cluster.operator.give_command(f"fence {name}")
+    cluster.wait_until(LIMIT_S, lambda: cluster.sim.nodes["n1"].boot_number == 2)
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+
+
+def test_service_that_was_stopped_for_a_shutdown_is_not_shown_as_running() -> None:
+    cluster = CheckedCluster()
+    shut_down_with_stuck_service(cluster)
+    assert not cluster.checker.read_view().services[APP].running
+    assert cluster.list_warnings("n1") == [WarningCode.NODE_SHUTTING_DOWN]
+
+
+def test_node_that_is_off_in_maintenance_is_offline_and_keeps_its_stopped_services() -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"stop {OTHER} 5")
+    cluster.give("enable-node-maintenance n3")
+    cluster.sim.power_off("n3", "power")
+    cluster.settle()
+    assert cluster.list_warnings("n3") == [WarningCode.NODE_OFFLINE, WarningCode.NODE_MAINTENANCE]
+    assert cluster.operator.status["services"][OTHER]["node"] == "n3"
+    cluster.give("enable-node-maintenance n3")
+    cluster.give("disable-node-maintenance n3")
+    assert cluster.list_warnings("n3") == [WarningCode.NODE_OFFLINE]
+    assert "refusals" not in cluster.operator.status
+
+
+def reboot_in_maintenance(cluster: CheckedCluster) -> None:
+    cluster.operator.configure("ct:pinned", Resource("n3"))
+    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n3": 1}, strict=True))
+    cluster.give("enable-node-maintenance n3")
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(30)
+    before = cluster.operator.status["services"][OTHER]
+    cluster.sim.boot("n3")
+    cluster.sim.run(15)
+    assert cluster.operator.status["services"][OTHER] == before
+
+
+def test_boot_ends_no_maintenance() -> None:
+    reboot_in_maintenance(CheckedCluster())
+
+
+@pytest.mark.parametrize(("mode", "state"), [("freeze", "started"), ("ignore", "freeze")])
+def test_stopped_service_of_a_lost_node_is_frozen_only_if_it_may_be_started_by_hand(mode: str, state: str) -> None:
+    cluster = CheckedCluster()
+    cluster.operator.request(OTHER, "disabled")
+    cluster.sim.run(5)
+    cluster.sim.power_off("n3", "power")
+    cluster.sim.run(25)
+    cluster.give(f"disarm-ha {mode}")
+    cluster.operator.request(OTHER, "started")
+    cluster.give("arm-ha")
+    assert (cluster.operator.service_state(OTHER), cluster.operator.is_running(OTHER)) == (state, state == "started")
+
+
+def test_stop_during_a_disarm_takes_effect_afterwards() -> None:
+    cluster = CheckedCluster()
+    cluster.give("disarm-ha freeze")
+    cluster.give(f"stop {APP} 5")
+    assert (cluster.operator.resources[APP].state, cluster.operator.find_nodes(APP)) == ("stopped", ["n1"])
+    cluster.give("arm-ha")
+    assert (cluster.operator.service_state(APP), cluster.operator.find_nodes(APP)) == ("stopped", [])
+
+
+def test_start_does_not_wait_for_a_node_that_was_powered_off_alone() -> None:
+    cluster = CheckedCluster()
+    cluster.operator.request(OTHER, "disabled")
+    cluster.sim.run(5)
+    cluster.sim.shut_down("n3", "shutdown")
+    cluster.wait_until(30, lambda: not cluster.sim.nodes["n3"].powered)
+    cluster.operator.request(OTHER, "started")
+    cluster.wait_until(1, lambda: cluster.operator.service_state(OTHER) != "stopped")
+
+
+def test_service_returns_only_when_it_could_start_again() -> None:
+    cluster = CheckedCluster()
+    order = StartOrder([APP], [DB], strict=True)
+    cluster.give(f"stop {DB} 5")
+    cluster.set_rules(home=NodeAffinity([APP], {"n3": 1}), order=order)
+    cluster.assert_never(20, lambda: not cluster.operator.is_running(APP))
+    cluster.operator.request(DB, "started")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+
+
+@pytest.mark.parametrize("priority", [0, 5])
+def test_last_room_goes_to_the_service_that_must_start_first(priority: int) -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"relocate {DB} n1")
+    sizes = {"n1": 24, "n2": 14, "n3": 1}
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node] * GIB} for node in sizes}})
+    cluster.operator.configure(APP, Resource("n1", memory="12G", priority=priority))
+    cluster.operator.configure(DB, Resource("n1", memory="8G"))
+    cluster.set_rules(order=StartOrder([APP], [DB], strict=True))
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(DB) == ["n2"])
+
+
+def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
+    cluster = SimulatedCluster("group:1")
+    cluster.sim.services.stuck.add("group:1")
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(20, lambda: not cluster.operator.is_running("group:1"))
+    cluster.wait_until(20, lambda: cluster.operator.is_running("group:1"))
+    cluster.assert_never(0.9 * cluster.sim.timing.failback_delay_s, lambda: not cluster.operator.is_running("group:1"))
+    view = OperationChecker(cluster.sim, LIMIT_S).read_view()
+    assert WarningCode.MOVE_FAILED in {condition.code for condition in find_conditions(view)}
+
+
+def test_operator_follows_the_warning_about_a_frozen_service() -> None:
+    cluster = CheckedCluster()
+    cluster.give("disarm-ha freeze")
+    cluster.sim.power_off("n3", "power")
+    cluster.checker.check_availability()
+    assert cluster.is_running_elsewhere(OTHER, "n3")
+
+
+# --------------------------------------------------------------------------- each property has a variant that fails
+
+
+class MuteLrm(Lrm):
+    """Does not report that its watchdog cannot be opened."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.deadline.update_defects = lambda published: published  # type: ignore[method-assign] # the weakening
+
+
+class WaitingLrm(Lrm):
+    """Moves no service away when a stop for its shutdown fails."""
+
+    evaluators: ClassVar[Evaluators[Any]] = {**Lrm.evaluators, POLICY_MIGRATE: lambda _: False}
+
+
+def test_unreported_defect_violates_truth() -> None:
+    cluster = CheckedCluster(lrm=MuteLrm)
+    cut_all_power_and_lose_watchdog(cluster)
+    with pytest.raises(ViolationError, match=f"Truth: {APP} is shown as running on n1"):
+        cluster.settle()
+
+
+def test_endless_reboot_violates_availability() -> None:
+    cluster = CheckedCluster(lrm=WaitingLrm)
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "freeze"})
+    shut_down_with_stuck_service(cluster)
+    with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
+        cluster.checker.check_availability()
+
+
+def test_return_to_a_node_in_maintenance_violates_calm() -> None:
+    tables = {**TABLES, "node": TABLES["node"].replace_rows({"node.unknown.maintenance": ()})}
+    with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on"):
+        reboot_in_maintenance(CheckedCluster(tables=tables))
+
+
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(100)]
+)
+def test_run_with_all_kinds_of_faults_passes(seed: int) -> None:
+    FaultRun(seed, fault_kinds=(ALL_KINDS,)).run()
