@@ -271,10 +271,10 @@ def request_move(round_state: RoundState, sid: str, command: Command, node: str)
 
 
 def _enable_maintenance(round_state: RoundState, node: str) -> None:
+    if refusal := round_state.explain_no_maintenance(node):
+        raise CommandError(refusal)
     if node in round_state.status.maintenance:
         return
-    if node not in round_state.members:
-        raise CommandError(f"{node} is not a node of this cluster")
     if round_state.status.disarm is not None:
         raise CommandError("the cluster is disarmed")
     round_state.status.maintenance.append(node)

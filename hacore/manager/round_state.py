@@ -352,6 +352,10 @@ class RoundState:
         """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
         return self.status.disarm is not None and self.status.disarm.mode == "ignore"
 
+    def explain_no_maintenance(self, node: str) -> str:
+        """Return why maintenance cannot be requested for the node; "" if it can."""
+        return "" if node in self.members else f"{node} is not a node of this cluster"
+
     def refuse(self, command: Command, reason: str) -> None:
         """Refuse a command, and publish the reason for the operator."""
         self.add_event("command_refused", id=command.id, command=command.text, reason=reason)

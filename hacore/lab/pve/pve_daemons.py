@@ -113,6 +113,10 @@ class PveRoundState(RoundState):
         """Proxmox VE HA drops a stop like any other command."""
         self.refuse(command, reason)
 
+    def explain_no_maintenance(self, node: str) -> str:
+        """Return a refusal unless the node is online, as Proxmox VE HA does."""
+        return "" if self.node_state(node) == "online" else f"{node} is not online"
+
     def note_moves(self) -> None:
         """Proxmox VE HA rebalances with whatever figures it has."""
 
