@@ -610,7 +610,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif (later := service.returns_to) and not service.failed_move:
         problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
         yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
-    if service.failed_move:  # also beside a later problem, of which it may be the cause
+    if service.failed_move:  # it may have caused a later problem, so both are shown
         yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move)
     if busy and busy.is_in_progress and not is_request_open:
         yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")

@@ -1,4 +1,4 @@
-"""Faults that last, with the real daemons in the simulator: nothing stays down in silence, or is stopped in vain."""
+"""Lasting faults in the simulator: a service that is down has a warning, and none is stopped without a reason."""
 
 from __future__ import annotations
 
