@@ -79,6 +79,7 @@ LrmRows == {
   <<"lrm.wait.guard_to_stop", "wait_for_agent_lock", "wait.arming", "">>,
   <<"lrm.wait.await_store", "wait_for_agent_lock", "wait.round_done", "">>,
   <<"lrm.wait.stop", "wait_for_agent_lock", "wait.round_done", "STOP_UNGUARDED">>,
+  <<"lrm.wait.report_stops", "wait_for_agent_lock", "wait.publishing", "">>,
   <<"lrm.wait.quit", "wait_for_agent_lock", "exited", "">>,
   <<"lrm.wait.no_quorum", "wait_for_agent_lock", "wait.round_done", "">>,
   <<"lrm.wait.set_mode_disarm", "wait_for_agent_lock", "wait.publishing", "">>,

@@ -13,7 +13,6 @@ from typing import NamedTuple, TypeAlias
 from hacore.documents.node_reports import (
     CONTAINMENT_REPORT,
     find_last_reason,
-    is_reported_running,
     reports_on_new_service,
 )
 from hacore.documents.schema import (
@@ -28,7 +27,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.evidence.reset_forecast import forecast_reset
-from hacore.explain.cluster_view import ClusterView
+from hacore.explain.cluster_view import ClusterView, is_reported_running
 from hacore.explain.conditions import Condition, Subject, WarningCode, find_obstacles
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
@@ -64,6 +63,10 @@ def _list_obstacles(snapshot: Snapshot, sid: str = "") -> list[Condition]:
     return [obstacle for obstacle in obstacles if obstacle.code is not WarningCode.IN_TRANSITION]
 
 
+def _is_running(snapshot: Snapshot, sid: str, record: ServiceRecord) -> bool:
+    return record.running and is_reported_running(snapshot, status_of(snapshot), sid, lrm_of(snapshot, record.node))
+
+
 def _describe_obstacles(snapshot: Snapshot, sid: str) -> str:
     """Return what the service waits for, as the continuation of a text; "" if nothing."""
     return "".join(f"; {obstacle.problem}" for obstacle in _list_obstacles(snapshot, sid))
@@ -90,8 +93,9 @@ def move_progress(sid: str, node: str) -> Goal:
                 else _explain_failed_move(snapshot, sid, record.node, node)
             )
             return Progress(f"{text} ({why})", done=False)
-        arrived = record.node == node and (record.state == "stopped" or record.running)
-        if record.running:
+        is_running = _is_running(snapshot, sid, record)
+        arrived = record.node == node and (record.state == "stopped" or is_running)
+        if is_running:
             text += ", running"
         return Progress(text, done=True) if arrived else Progress(text + _describe_obstacles(snapshot, sid))
 
@@ -183,7 +187,7 @@ def request_progress(sid: str, snapshot: Snapshot) -> Progress:
 
 def _start_progress(snapshot: Snapshot, sid: str, record: ServiceRecord, version: int) -> Progress:
     text = f"{sid}: {record.state} on {record.node}"
-    if record.state != "started" or not is_reported_running(record, lrm_of(snapshot, record.node)):
+    if not _is_running(snapshot, sid, record):
         text += _describe_obstacles(snapshot, sid)
         return Progress(text, done=False if record.state == "error" else None)
     if started_version(snapshot, sid, record.node) < version:
@@ -216,7 +220,7 @@ def restart_progress(sid: str, version: int, snapshot: Snapshot) -> Progress:
         return Progress(f"{text}, requested state {resource.state}", done=False)
     if started_version(snapshot, sid, record.node) < version:
         return Progress(f"{text}, not restarted yet{_describe_obstacles(snapshot, sid)}")
-    if not record.running:
+    if not _is_running(snapshot, sid, record):
         return Progress(text + _describe_obstacles(snapshot, sid))
     return Progress(f"{text}, restarted", done=True)
 

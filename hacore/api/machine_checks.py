@@ -23,8 +23,8 @@ from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import can_abort_connections
 from hacore.protocol.durations import Timing
+from hacore.reports.collectors import MIN_FREE_MIB
 
-MIN_FREE_MIB = 200
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified"

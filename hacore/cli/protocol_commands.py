@@ -139,7 +139,7 @@ def check(
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
-        from hacore.lab.sim.coverage_page import seed_runs, simulated_coverage
+        from hacore.lab.sim.coverage import seed_runs, simulated_coverage
 
         simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
         html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")
@@ -170,8 +170,7 @@ def coverage(*, write: bool) -> None:
     and in a checkout some scenarios of the tests. This takes about two minutes.
     """
     from hacore.lab.local.demo import TIMING, Demo
-    from hacore.lab.sim.coverage_page import coverage_page, measure_simulated
-    from hacore.lab.trace_check.coverage import Coverage
+    from hacore.lab.sim.coverage import Coverage, coverage_page, measure_simulated
     from hacore.trace.reader import read_traces
     from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 

@@ -325,7 +325,9 @@ class StatusChanges:
                 self.problems[job.sid] = None
         elif outcome.problem:
             tries = job.tries + 1 if outcome.code == "retry" else 0
-            self.problems[job.sid] = replace(outcome.problem, tries=tries)
+            self.problems[job.sid] = replace(
+                outcome.problem, tries=tries, is_for_shutdown=job.purpose is Purpose.SHUTDOWN
+            )
 
     def note_obsolete_problems(self, duties: NodeDuties) -> None:
         """Mark the published problems of services that run elsewhere for removal."""

@@ -9,6 +9,7 @@ from math import inf
 from typing import ClassVar
 
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.daemons.defects import LrmWatch
 from hacore.daemons.shutdown import Departure
 from hacore.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import CompiledRules
@@ -354,6 +355,7 @@ class Crm(Daemon):
         """The same with all parts."""
         self.mastership = Mastership()
         self.watch = NodeWatch(node, timing)
+        self.lrm_watch = LrmWatch(node, timing)
         self.decisions = Decisions(tables or TABLES)
         self.node_to_fence = ""
         self.power_offs = PowerOffs(timing.reboot_s)
@@ -462,15 +464,26 @@ class Crm(Daemon):
         return heartbeats
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
-        """Report the expired locks that do not list the master."""
         yield from ()
+        if not self.quorate:
+            return {}
+        return self._report_expiries() | self.lrm_watch.make_reports(self.now_s, is_missing=self._is_lrm_missing())
+
+    def _is_lrm_missing(self) -> bool:
+        # While the store refuses the writes of this CRM, the LRM cannot take its lock either.
+        if self.is_shutting_down or not self.granted or self.node not in self.watch.observations.expired:
+            return False
+        return self.lrm_watch.is_lrm_awaited(self.snapshot, self.decisions.cache.status(self.snapshot))
+
+    def _report_expiries(self) -> dict[str, JSON]:
+        """Report the expired locks that do not list the master."""
         locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.watch.observations.expired)}
         master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
         report = {
             node: lock.revision for node, lock in locks.items() if not Lock.from_document(lock).is_timed_by(master)
         }
         key = expiry_key(self.node)
-        return {key: report} if self.quorate and master and report != (self.snapshot[key].value or {}) else {}
+        return {key: report} if master and report != (self.snapshot[key].value or {}) else {}
 
     evaluators: ClassVar[Evaluators[Crm]] = {
         **Daemon.evaluators,

@@ -180,19 +180,19 @@ class WatchdogDeadline:
         """Whether the multiplexer has accepted the last request."""
         self.is_resume_due = False
         """Whether this round must still try to take over the deadline of a client that has vanished."""
-        self._may_have_orphan = True
+        self.may_have_orphan = True
         """Whether the multiplexer may have such a deadline."""
         self._refusals_s = (0.0, -inf)
         """When the first and the last of the current attempts to open the watchdog were refused."""
 
-    def update_defects(self, published: dict[str, str]) -> dict[str, str]:
-        """Return the node's defects, given those that it has reported so far."""
+    def can_open(self) -> bool | None:
+        """Whether the watchdog can be opened; None if the attempts of this process do not show that."""
         first_s, last_s = self._refusals_s
         # A deadline that an earlier client has left causes refusals, too, but resets the node sooner.
         if last_s - first_s >= self._timing.lock_ttl_s:
-            return {"watchdog": "its watchdog cannot be opened"}
-        is_repaired = self.at_s > 0 and last_s == -inf
-        return {} if is_repaired else published
+            return False
+        was_opened = self.at_s > 0 and last_s == -inf
+        return True if was_opened else None
 
     @property
     def kill_at_s(self) -> float:
@@ -200,11 +200,11 @@ class WatchdogDeadline:
         return self.at_s - self._timing.kill_s
 
     def begin_round(self) -> None:
-        self.is_resume_due = self._may_have_orphan
+        self.is_resume_due = self.may_have_orphan
 
     def open(self, now_s: float) -> RequestGenerator[None]:
         yield from self._set(OpenWatchdog(now_s + self._timing.watchdog_s))
-        self._may_have_orphan = not self.was_accepted
+        self.may_have_orphan = not self.was_accepted
         first_s, last_s = self._refusals_s
         is_repeated = now_s - last_s < self._timing.lock_ttl_s
         if self.was_accepted:
@@ -215,7 +215,7 @@ class WatchdogDeadline:
     def resume(self) -> RequestGenerator[None]:
         answer = yield from ask(ResumeWatchdog())
         self.was_accepted = isinstance(answer, Accepted)
-        self._may_have_orphan = not self.was_accepted and answer != NO_DEADLINE
+        self.may_have_orphan = not self.was_accepted and answer != NO_DEADLINE
         if isinstance(answer, Accepted):
             self.at_s = answer.deadline_s
             yield from ask(EmitEvent("lrm_resumed", {}))
@@ -227,7 +227,7 @@ class WatchdogDeadline:
     def close(self) -> RequestGenerator[None]:
         answer = yield from ask(CloseWatchdog())
         self.was_accepted = isinstance(answer, Accepted)
-        self._may_have_orphan = not self.was_accepted
+        self.may_have_orphan = not self.was_accepted
 
     def _set(self, request: OpenWatchdog | KeepAlive) -> RequestGenerator[None]:
         answer = yield from ask(request)

@@ -10,11 +10,12 @@ from typing import ClassVar
 
 from hacore.daemons.assignments import NodeDuties, StatusChanges
 from hacore.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.daemons.defects import WATCHDOG, DefectReporter
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
 from hacore.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.daemons.shutdown import LrmShutdown
-from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
@@ -177,6 +178,7 @@ class Lrm(Daemon):
         self.lease = Lease(node, timing)
         self.deadline = WatchdogDeadline(timing)
         self.kill = FinalKill()
+        self.defects = DefectReporter(timing)
         self.shutdown = LrmShutdown(node, timing)
         self.jobs = JobQueue(timing)
         self.presence_checks = PresenceChecks(timing.monitor_s)
@@ -198,8 +200,10 @@ class Lrm(Daemon):
             started = yield from ask(ListStarted())
             self.duties = NodeDuties.of_started(self.node, started)
         if self.view.has_documents:
-            is_failing = self.jobs.stops.is_failing(self.duties, self.jobs.workers.running)
-            self.shutdown.observe_stops(self.duties, self.now_s, is_failing=is_failing)
+            # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
+            excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
+            is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
+            self.shutdown.observe_stops(self.duties, self.now_s, is_delaying=is_delaying)
             self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
@@ -210,7 +214,8 @@ class Lrm(Daemon):
             self.now_s = yield from ask(Clock())
             self.quorate = False
             return
-        self.jobs.workers.outcomes += yield from ask(CollectOutcomes())
+        outcomes = yield from ask(CollectOutcomes())
+        self.jobs.workers.outcomes += self.defects.take_notices(outcomes)
         answer = yield from ask(Read(self._list_keys()))
         self.now_s = yield from ask(Clock())
         self.quorate = not isinstance(answer, Unavailable)
@@ -232,7 +237,8 @@ class Lrm(Daemon):
     def _list_keys(self) -> tuple[str, ...]:
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
-        keys += [ADMITTED, RULES, *(it.key(self.node) for it in (PRESENCE_REPORT, COPIES_REPORT, DEFECTS_REPORT))]
+        keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
+        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix]
         if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys += [CHECKS_REPORT.prefix, machine_key(self.node)]
         return tuple(keys)
@@ -278,7 +284,7 @@ class Lrm(Daemon):
         if sleep is None:
             return None
         if self.is_shutting_down and self.state == "wait_for_agent_lock":
-            self.shutdown.count_guard_attempt()
+            self.shutdown.count_unguarded_round(has_stops_left=self._has_untried_stops())
         if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
             return Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
@@ -327,7 +333,7 @@ class Lrm(Daemon):
         protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
         protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
         protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
-        protocol.WATCHDOG_DEFECT: lambda lrm: bool(DEFECTS_REPORT.read(lrm.view.snapshot, lrm.node)),
+        protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.view.snapshot, lrm.node),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
         protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
@@ -360,6 +366,7 @@ class Lrm(Daemon):
         ),
         protocol.GUARD_ATTEMPTS_LEFT: lambda lrm: lrm.is_shutting_down and lrm.shutdown.has_guard_attempts_left,
         protocol.SERVICES_LEFT: lambda lrm: lrm.is_shutting_down and lrm._has_untried_stops(),
+        protocol.STOPS_UNREPORTED: lambda lrm: lrm.is_shutting_down and lrm._can_report_stops(),
         protocol.STOP_DUE: lambda lrm: (
             lrm._must_stop() and lrm.jobs.stops.next_job is not None and not lrm.round.is_recovering
         ),
@@ -367,7 +374,7 @@ class Lrm(Daemon):
     }
 
     def _can_move_services(self) -> bool:
-        must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.has_stop_failed
+        must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
         return must_move and not self.shutdown.has_drain_failed
 
     def _must_stop(self) -> bool:
@@ -378,6 +385,12 @@ class Lrm(Daemon):
 
     def _has_untried_stops(self) -> bool:
         return bool(self.jobs.stops.find_untried(self.duties, self.jobs.workers.running))
+
+    def _can_report_stops(self) -> bool:
+        if self.deadline.may_have_orphan or self.duties.status.is_handed_over():
+            return False
+        frozen = {record.request_id for _, record in self.duties.local_records if record.state == "freeze"}
+        return self.shutdown.has_report_attempts_left and not frozen.isdisjoint(self.jobs.changes.results)
 
     def _is_round_late(self) -> bool:
         return self.round.has_worked and self.now_s - self.round_start_s > self.timing.round_s
@@ -522,8 +535,10 @@ class Lrm(Daemon):
         reports = yield from self._check_presence()
         reports |= yield from self._check_copies()
         reports |= yield from self._run_node_checks()
-        defects = DEFECTS_REPORT.read(self.view.snapshot, self.node)
-        reports |= DEFECTS_REPORT.make_writes(self.node, self.deadline.update_defects(defects), defects)
+        if self.quorate:
+            reports |= self.defects.make_reports(
+                self.view.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
+            )
         self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
         return reports
 

@@ -24,37 +24,45 @@ class LrmShutdown:
         self._node, self._timing = node, timing
         self.has_drain_failed = False
         """Whether the services can no longer move away."""
-        self.has_stop_failed = False
-        """Whether a stop has kept failing. The node would never leave, so its other services must move away."""
-        self._failing_since_s = inf
-        """Since when a stopped service waits for a stop that fails, without a drain in progress."""
+        self.is_stop_overdue = False
+        """Whether a stop has kept stopped services waiting. The node may never leave, so they must move away."""
+        self._delayed_since_s = inf
+        """Since when a stopped service waits for another stop, without a drain in progress."""
         self._patience_s = timing.lock_ttl_s
         """For how long it waits. The time doubles, because a drain that finds no node may be repeated for ever."""
         self._moved_s = inf
         """When a move was last in progress, or else when the shutdown began."""
         self._guard_attempts = 0
         """How many rounds have ended without a watchdog since the shutdown was requested."""
+        self._report_attempts = 0
+        """How many of them have ended after the last stop."""
 
     @property
     def has_guard_attempts_left(self) -> bool:
         return self._guard_attempts < MAX_GUARD_ATTEMPTS
 
-    def count_guard_attempt(self) -> None:
+    @property
+    def has_report_attempts_left(self) -> bool:
+        return self._report_attempts < MAX_GUARD_ATTEMPTS
+
+    def count_unguarded_round(self, *, has_stops_left: bool) -> None:
         self._guard_attempts += 1
+        if not has_stops_left:
+            self._report_attempts += 1
 
     def end_guard_attempts(self) -> None:
         self._guard_attempts = MAX_GUARD_ATTEMPTS
 
-    def observe_stops(self, duties: NodeDuties, now_s: float, *, is_failing: bool) -> None:
-        """Begin a drain if a stop has been failing for at least as long as a failover would take."""
-        is_draining = self.has_stop_failed and not self.has_drain_failed
+    def observe_stops(self, duties: NodeDuties, now_s: float, *, is_delaying: bool) -> None:
+        """Begin a drain if a stop has been delaying other services for at least as long as a failover would take."""
+        is_draining = self.is_stop_overdue and not self.has_drain_failed
         # A thaw ends the node's maintenance for a moment, in which the services of an earlier drain would return.
         has_drained = any(record.maintenance_node == self._node for record in duties.status.services.values())
-        is_due = is_failing and not is_draining and not (has_drained and duties.has_frozen_services())
-        self._failing_since_s = min(self._failing_since_s, now_s) if is_due else inf
-        if now_s - self._failing_since_s >= self._patience_s:
-            self.has_stop_failed, self.has_drain_failed = True, False
-            self._moved_s = self._failing_since_s = inf
+        is_due = is_delaying and not is_draining and not (has_drained and duties.has_frozen_services())
+        self._delayed_since_s = min(self._delayed_since_s, now_s) if is_due else inf
+        if now_s - self._delayed_since_s >= self._patience_s:
+            self.is_stop_overdue, self.has_drain_failed = True, False
+            self._moved_s = self._delayed_since_s = inf
             self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
 
     def observe_drain(self, snapshot: Snapshot, duties: NodeDuties, running: Mapping[str, Job], now_s: float) -> None:
@@ -120,9 +128,12 @@ class ShutdownStops:
         """Return the services for which no attempt to stop them has ended."""
         return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}
 
-    def is_failing(self, duties: NodeDuties, running: Collection[str]) -> bool:
-        """Whether each stop has been tried, and a stopped service waits for one that has failed."""
-        is_trying = bool(self.find_untried(duties, running) - self.failed)
+    def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
+        """Whether each stop has begun, and a stopped service waits for one that is slow or has failed.
+
+        ``excused``: the services whose stop is in progress, and counts only once it has failed.
+        """
+        is_trying = bool(self.find_untried(duties, excused) - self.failed)
         is_waiting = not self.stopped.isdisjoint(duties.possibly_running)
         return is_waiting and not (is_trying or self.are_done(duties))
 

@@ -1,7 +1,7 @@
 """What the nodes report about themselves and their services, and how to read it.
 
 Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies,
-checks and defects with its heartbeat, because it acts on them itself.
+checks, hangs and defects with its heartbeat, because it acts on them itself.
 :mod:`hacore.reports.collectors` publishes the others. Two more documents are read here:
 
     replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.protocol.tables.replica_table`
@@ -161,6 +161,10 @@ CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dic
 """The results of the node checks, by name."""
 DEFECTS_REPORT: NodeReport[dict[str, str]] = NodeReport("defects/", dict[str, str])
 """Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
+HANGS_REPORT: NodeReport[dict[str, str]] = NodeReport("hangs/", dict[str, str])
+"""What hangs on the node now, by service or STATE_DISK. If a hang lasts, it becomes a defect."""
+DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
+"""Why the disk with the node's state may refuse writes; "" if it has room."""
 CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
 """The findings for the forecast of resets. No decision depends on them."""
 PREREQUISITES_REPORT: NodeReport[dict[str, str]] = NodeReport("prerequisites/", dict[str, str])
@@ -177,6 +181,8 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     COPIES_REPORT,
     CHECKS_REPORT,
     DEFECTS_REPORT,
+    HANGS_REPORT,
+    DISK_REPORT,
     CONTAINMENT_REPORT,
     PREREQUISITES_REPORT,
     LOAD_REPORT,
@@ -338,11 +344,6 @@ def find_problem(
 def describe_defects(snapshot: Snapshot, node: str) -> str:
     """Return why the node cannot run services, as a clause about it; "" if it can. Raises DocumentError."""
     return " and ".join(DEFECTS_REPORT.read(snapshot, node).values())
-
-
-def is_reported_running(record: ServiceRecord, lrm: LrmStatus) -> bool:
-    """Whether the LRM has confirmed the start, and no stop for a shutdown may have followed, which no record shows."""
-    return record.running and lrm.mode != "shutdown" and record.request_id not in lrm.not_running
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:

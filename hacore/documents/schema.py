@@ -15,7 +15,7 @@ presence/<node> that node's LRM, while services are new or about to be changed
 containment/*   each node's LRM: see hacore.documents.node_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
-defects/<node>  that node's LRM, while it cannot open its watchdog
+defects/<node>  that node's daemons: see hacore.daemons.defects, also for hangs/*
 replica/*       see hacore.documents.node_reports
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.node_lifecycle, also for refused/*
@@ -373,6 +373,10 @@ class Status(msgspec.Struct, omit_defaults=True):
         """The nodes on which services may be placed."""
         return [node for node, state in self.nodes.items() if state == "online"]
 
+    def is_handed_over(self) -> bool:
+        """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
+        return self.disarm is not None and self.disarm.mode == "ignore"
+
     def node_failures(self) -> frozenset[NodeFailure]:
         return frozenset(NodeFailure(node, sid) for node, counts in self.failures.items() for sid in counts)
 
@@ -519,6 +523,10 @@ class Settings(msgspec.Struct, omit_defaults=True):
             maximum=MAX_FACTOR,
         ),
     ] = 1.0
+    hang_limit_s: Annotated[
+        float,
+        Setting("A node is fenced if its disk or a job has been reported to hang for this long; 0: never.", minimum=0),
+    ] = 60.0
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""

@@ -16,12 +16,12 @@ from msgspec import Struct
 from hacore.documents.checks import is_unmonitored
 from hacore.documents.node_reports import (
     COPIES_REPORT,
+    HANGS_REPORT,
     REPLICAS_REPORT,
     ReplicaReport,
     ServiceProblem,
     describe_failed_check,
     find_problem,
-    is_reported_running,
     read_current,
     reports_on_new_service,
     summarize_health,
@@ -58,7 +58,7 @@ from hacore.manager.dry_run import (
     read_memory,
 )
 from hacore.manager.node_checks import NO_REPORT, read_checks
-from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, machine_key
 from hacore.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.manager.start_order import describe_waits
 from hacore.protocol.durations import Timing, TimingError
@@ -149,7 +149,7 @@ class ServiceStatus(Struct, frozen=True):
     requested: str | None
     """The configured state; None if the configuration was removed or is invalid."""
     running: bool
-    """Whether the LRM has confirmed the start, health checks have passed since, and no shutdown has begun there."""
+    """Whether a current report shows that the service runs. False also if that is unknown."""
     has_health_check: bool
     """Whether the service or one of its parts has one."""
     health: str | None
@@ -408,7 +408,8 @@ class ClusterView:
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
             part_ids = resource.part_ids() if resource else ()
             lrm = self._lrms[record.node]
-            outcome, parts = lrm.results.get(record.request_id), lrm.health.get(record.request_id, {})
+            current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
+            outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
             services[sid] = ServiceStatus(
@@ -416,7 +417,7 @@ class ClusterView:
                 node=record.node,
                 target=record.target or None,
                 requested=resource.state if resource else None,
-                running=is_reported_running(record, lrm),
+                running=is_reported_running(snapshot, manager, sid, lrm),
                 has_health_check=bool(resource and (resource.health or resource.member_health)),
                 health=health.state if health else None,
                 health_reason=(health and health.reason) or None,
@@ -431,7 +432,7 @@ class ClusterView:
                 members=[_build_part(part, exits[member_key(sid, part)], record, outcome, parts) for part in part_ids],
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
-                outcome=outcome,
+                outcome=lrm.results.get(record.request_id),
                 comment=resource.comment if resource else "",
                 returns_to=returns.get(sid),
                 failed_move=_describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
@@ -458,6 +459,8 @@ class ClusterView:
             if record.state == "new":
                 if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
                     problems[sid] = ProblemText(failed_check)
+            elif stop := self._describe_failing_stop(sid, record):
+                problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
                 problems[sid] = _describe_problem(sid, problem, record, self.time_of_day_s)
             elif record.failed_nodes:
@@ -465,6 +468,17 @@ class ClusterView:
             elif record.failed_cycles and record.state == "started":
                 problems[sid] = ProblemText(f"{sid} could not be started on any node")
         return problems
+
+    def _describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
+        """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
+        lrm = self._lrms[record.node]
+        problem = lrm.problems.get(sid)
+        if not (problem and problem.is_for_shutdown) or lrm.mode == "active":
+            return None
+        if not has_current_report(self.snapshot, self.manager, record.node):
+            return None
+        text = f"{sid} cannot be stopped for the shutdown of {record.node}, so the stop is retried: {problem.reason}"
+        return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {record.node}`")
 
     @cached_property
     def _lrms(self) -> dict[str, LrmStatus]:
@@ -481,6 +495,25 @@ class ClusterView:
             subject = f"the change of {sid}" if sid in self.manager.services else sid
             texts[sid] = f"{subject} is held back: {conflicts.get(sid, reason)}"
         return texts
+
+
+def has_current_report(snapshot: Snapshot, status: Status, node: str) -> bool:
+    """Whether the status of the node's LRM counts: the node is online, owns its lock, and has reported in this boot."""
+    return (
+        status.nodes.get(node) in HEALTHY_NODE_STATES
+        and Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
+        and snapshot[lrm_key(node)].revision >= snapshot[machine_key(node)].revision
+    )
+
+
+def is_reported_running(snapshot: Snapshot, status: Status, sid: str, lrm: LrmStatus) -> bool:
+    """Whether ``lrm``, the status of the service's node, is current, and confirms the start and the last check."""
+    record = status.services.get(sid)
+    if record is None or not record.running or not has_current_report(snapshot, status, record.node):
+        return False
+    if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
+        return False
+    return lrm.results.get(record.request_id) == "success" and sid not in HANGS_REPORT.read(snapshot, record.node)
 
 
 def timing_or_default(snapshot: Snapshot) -> Timing:

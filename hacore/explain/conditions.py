@@ -18,6 +18,8 @@ from typing import Self
 from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.documents.node_reports import (
     CONTAINMENT_REPORT,
+    DISK_REPORT,
+    HANGS_REPORT,
     PREREQUISITES_REPORT,
     describe_defects,
     describe_doubtful_start,
@@ -32,6 +34,7 @@ from hacore.explain.cluster_view import (
     ReplicaStatus,
     SecondCopy,
     ServiceStatus,
+    has_current_report,
 )
 from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.node_lifecycle import TimingChange, advise_refused_machine
@@ -119,7 +122,11 @@ class WarningCode(StrEnum):
     NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
     """The node writes no heartbeat."""
     NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
-    """The node is online, but [cannot run services](watchdog.md#a-node-without-a-watchdog)."""
+    """The node is online, but [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
+    NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node's disk, or an operation on a service there, does not answer."""
+    DISK_FULL = auto(), Subject.NODE, Severity.WARNING
+    """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
@@ -166,6 +173,8 @@ class WarningCode(StrEnum):
     """The service or a part of it has failed its health check, and is restarted."""
     HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A health check cannot be run."""
+    REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service may be down: its node is online, but has booted or released its lock since it last reported."""
     STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service is disabled, but could not be stopped."""
     LOCATION_UNCERTAIN = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -429,9 +438,8 @@ def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Cond
         problem = f"{name} is stopping its services for a shutdown, so they may be down"
         remedy = f"if that does not end, fix the stop that fails, or run `hacore fencing off {name}`"
         yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
-    if node.member and (defect := describe_defects(view.snapshot, name)):
-        problem = f"{name} cannot run services, because {defect}"
-        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "run `hacore doctor` there")
+    if node.member:
+        yield from _check_defects(view, name)
     if node.state == "maintenance" or node.maintenance_requested:
         end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
@@ -442,6 +450,22 @@ def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Cond
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
             yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")
+
+
+def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
+    """Yield what keeps a node from working, although it may be online."""
+    if defect := describe_defects(view.snapshot, name):
+        problem = f"{name} cannot run services, because {defect}"
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "run `hacore doctor` there")
+    if not view.is_online(name):
+        return
+    if not defect and (hangs := HANGS_REPORT.read(view.snapshot, name)):
+        problem = f"services on {name} may be down, because {' and '.join(hangs.values())}"
+        remedy = f"check its storage; to recover them elsewhere now, run `hacore fencing off {name}`"
+        yield Condition(WarningCode.NODE_HANGING, name, problem, remedy)
+    if shortage := DISK_REPORT.read(view.snapshot, name):
+        problem = f"starts on {name} may fail, because {shortage}"
+        yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")
 
 
 def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
@@ -503,6 +527,9 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     if state == "started" and not view.is_online(node):
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
+    elif view.manager.services[sid].running and not has_current_report(view.snapshot, view.manager, node):
+        problem = f"{sid} may be down, because the LRM of {node} has not reported since it has lost its lock or booted"
+        yield Condition(WarningCode.REPORT_OUTDATED, sid, problem, "if that lasts, run `hacore doctor` there")
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

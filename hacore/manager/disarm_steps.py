@@ -37,7 +37,7 @@ FACTS: dict[Fact, Callable[[RoundState], bool]] = {
         bool(round_state.observations.online)
         and all(_has_released(round_state, node) for node in round_state.observations.online)
     ),
-    SERVICES_MAY_HAVE_MOVED: RoundState.is_handed_over,
+    SERVICES_MAY_HAVE_MOVED: lambda round_state: round_state.status.is_handed_over(),
 }
 
 

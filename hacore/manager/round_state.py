@@ -348,10 +348,6 @@ class RoundState:
         """Whether services are being frozen, or have been frozen, for a disarm."""
         return self.status.disarm is not None and self.status.disarm.state in {"disarming", "disarmed"}
 
-    def is_handed_over(self) -> bool:
-        """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
-        return self.status.disarm is not None and self.status.disarm.mode == "ignore"
-
     def explain_no_maintenance(self, node: str) -> str:
         """Return why maintenance cannot be requested for the node; "" if it can."""
         return "" if node in self.members else f"{node} is not a node of this cluster"

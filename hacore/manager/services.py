@@ -183,7 +183,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
         case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
     ),
     table.DISARMING: lambda case: case.round_state.is_disarming(),
-    SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.is_handed_over(),
+    SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.status.is_handed_over(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
     table.MOVE_PAUSED: ServiceStep.is_move_paused,

@@ -356,6 +356,8 @@ class Problem:
     """How many starts of the same request had failed on that node by then, if more are to follow there."""
     is_cleanup: bool = False
     """Whether the operation was the stop of a service that a probe had found broken."""
+    is_for_shutdown: bool = False
+    """Whether the operation was a stop for the shutdown of the node."""
 
 
 WHOLE = ""
@@ -416,6 +418,10 @@ EXIT_NOTICE = "may_have_ended"
 or that its health has changed.
 
 Such a notice may be missing or false, so it only makes the next check of the service due at once."""
+HANG_NOTICE = "hangs"
+"""The code of such an outcome for a job that is past its deadline. The host repeats it as long as the job hangs."""
+STATE_DISK = "disk"
+"""Stands for the disk with the node's state in a :data:`HANG_NOTICE`, in place of a service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -427,7 +433,7 @@ class Spawn(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class CollectOutcomes(Request[tuple[Outcome, ...]]):
-    """The outcomes of the workers that have finished since the last request, and exit notices; each once."""
+    """The outcomes of the workers that have finished since the last request, each once; and the host's notices."""
 
 
 @dataclass(frozen=True, slots=True)

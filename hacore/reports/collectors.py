@@ -1,4 +1,4 @@
-"""Collect a node's reports in the background, and publish them. The collectors of load and prerequisites are here.
+"""Collect a node's reports in the background, and publish them. Those of disk, load and prerequisites are here.
 
 A new report needs a :class:`NodeReport`, a :class:`Collector`, and an entry in the list of the LRM's host. Each report
 has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
@@ -7,20 +7,31 @@ has its own thread and its own connection to the store, so neither the LRM nor a
 from __future__ import annotations
 
 import json
+import os
+import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from math import inf
 from pathlib import Path
 from typing import Generic, TypeVar
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import LOAD_REPORT, PREREQUISITES_REPORT, LoadReport, NodeReport, is_active
+from hacore.documents.node_reports import (
+    DISK_REPORT,
+    LOAD_REPORT,
+    PREREQUISITES_REPORT,
+    LoadReport,
+    NodeReport,
+    is_active,
+)
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
+from hacore.linux.file_access import open_private
 from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Config, Inspectable
@@ -114,6 +125,38 @@ def make_problem(error: BaseException) -> Problem:
 def _shorten(text: str) -> str:
     """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
     return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
+
+
+MIN_FREE_MIB = 200
+MAX_WRITE_S = 10.0
+"""A disk that needs longer for one small write hangs."""
+
+
+class DiskCollector(Collector[str]):
+    """Writes to the disk with the node's state regularly. Otherwise its fault would show only at the next start."""
+
+    report = DISK_REPORT
+    interval_s = 10.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._deadline_s = inf
+
+    @property
+    def is_hanging(self) -> bool:
+        return now_s() > self._deadline_s
+
+    def collect(self, _duties: NodeDuties) -> str:
+        self._deadline_s = now_s() + MAX_WRITE_S
+        try:
+            with os.fdopen(open_private(self._home / "disk-probe", os.O_WRONLY | os.O_DSYNC), "wb") as file:
+                file.write(b"\n")
+            is_full = shutil.disk_usage(self._home).free < MIN_FREE_MIB * 2**20
+        except OSError as problem:
+            return f"{self._home} cannot be written: {problem.strerror}"
+        finally:
+            self._deadline_s = inf
+        return f"{self._home} has less than {MIN_FREE_MIB} MiB free" if is_full else ""
 
 
 MONITORS_PER_INTERVAL = 3

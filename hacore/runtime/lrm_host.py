@@ -9,6 +9,8 @@ from hacore.daemons.lrm import Lrm
 from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient
 from hacore.explain.observer import DaemonObserver
 from hacore.protocol.requests import (
+    HANG_NOTICE,
+    STATE_DISK,
     CloseWatchdog,
     CollectCheckResults,
     CollectOutcomes,
@@ -20,6 +22,7 @@ from hacore.protocol.requests import (
     KillServices,
     ListStarted,
     OpenWatchdog,
+    Outcome,
     Read,
     ResumeWatchdog,
     RowsDecided,
@@ -30,7 +33,7 @@ from hacore.protocol.requests import (
     StopCopy,
     run_requests,
 )
-from hacore.reports.collectors import Collector, LoadCollector, PrerequisiteCollector, ReportPublisher
+from hacore.reports.collectors import Collector, DiskCollector, LoadCollector, PrerequisiteCollector, ReportPublisher
 from hacore.reports.monitoring import CheckRunner
 from hacore.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.runtime.lease_messages import LeaseClient
@@ -62,7 +65,9 @@ class LrmHost(DaemonHost[Lrm]):
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = CheckRunner(node, self.wake)
+        self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
+            self.disk,
             ContainmentCollector(killer.examiner),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
@@ -76,7 +81,7 @@ class LrmHost(DaemonHost[Lrm]):
             KeepAlive: lambda request: self.watchdog.keepalive(request.deadline_s),
             CloseWatchdog: lambda _: self.watchdog.close(),
             Spawn: self.workers.spawn,
-            CollectOutcomes: self.workers.collect_outcomes,
+            CollectOutcomes: self._collect_outcomes,
             ListStarted: lambda _: self.workers.started.list_started(),
             FindResetReasons: killer.find_reset_reasons,
             KillServices: killer.kill,
@@ -88,6 +93,12 @@ class LrmHost(DaemonHost[Lrm]):
             RunCheck: checks.start,
             CollectCheckResults: checks.collect_results,
         }
+
+    def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome, ...]:
+        hanging = self.workers.list_hanging()
+        if self.disk.is_hanging:
+            hanging.append(STATE_DISK)
+        return (*self.workers.collect_outcomes(request), *(Outcome("", subject, HANG_NOTICE) for subject in hanging))
 
     def observe_documents(self, _request: Read, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)

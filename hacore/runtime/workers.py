@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,11 +15,13 @@ from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
 from hacore.daemons.job_queue import is_check
 from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.drivers.services import ServiceError, describe_service
-from hacore.drivers.services.execution import OperationThread, raise_if_cancelled
+from hacore.drivers.services.execution import OperationThread, await_turn, raise_if_cancelled
 from hacore.drivers.services.local_host import LocalHost
+from hacore.drivers.services.registry import find_driver
 from hacore.evidence.health import HealthTracker, find_detection_s
+from hacore.linux.clock import now_s
 from hacore.linux.tasks import drain
-from hacore.operations.driver import Part
+from hacore.operations.driver import Part, is_duration, split_config
 from hacore.operations.jobs import JobOperations
 from hacore.protocol.requests import (
     EXIT_NOTICE,
@@ -45,6 +47,9 @@ from hacore.protocol.requests import (
 from hacore.reports.collectors import make_problem
 from hacore.reports.monitoring import ExitWatcher, HealthChecks
 from hacore.trace.recorder import Trace
+
+MAX_SILENCE_S = 60.0
+"""For how long a worker may neither wait for a command nor pause, in addition to the timeouts of its service."""
 
 
 class Workers(LocalHost):
@@ -91,6 +96,25 @@ class Workers(LocalHost):
     def list_jobs(self) -> list[Job]:
         """Return the jobs of the workers that have not ended."""
         return [job for worker, job in self._threads.items() if worker.is_alive()]
+
+    def list_hanging(self) -> list[str]:
+        """Return the services whose worker is past its deadline."""
+        # The timeouts are added because a plug-in may wait for its commands without any check for a cancellation.
+        late_s = now_s() - MAX_SILENCE_S
+        silent = [(worker, job) for worker, job in self._threads.items() if worker.seen_s < late_s]
+        return [
+            job.sid
+            for worker, job in silent
+            if worker.is_alive() and worker.seen_s + self._sum_timeouts_s(job) < late_s
+        ]
+
+    def _sum_timeouts_s(self, job: Job) -> float:
+        total_s = job.timeout_s or 0.0
+        with suppress(ServiceError):
+            for part in self.list_parts(job.sid, job.config):
+                timeouts = {"stop_timeout_s": find_driver(part.sid).stop_timeout_s, **split_config(part.config)[1]}
+                total_s += sum(filter(is_duration, timeouts.values()))
+        return total_s
 
     def follow(self, duties: NodeDuties) -> None:
         """End the health checks that the records no longer call for, and forget the timeouts of former services."""
@@ -179,13 +203,10 @@ class Workers(LocalHost):
     def require_current(self, parts: Iterable[Part]) -> None:
         self._require_current(parts)
 
-    @contextmanager
-    def take_turn(self, job: Job) -> Iterator[None]:
+    def take_turn(self, job: Job) -> AbstractContextManager[None]:
         """Limit only the probes of checks. Their stops and starts may take long, and must not delay other checks."""
         turn = self._check_turns if is_check(job) else nullcontext()
-        with turn:
-            raise_if_cancelled()
-            yield
+        return await_turn(turn)
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         text = str(problem) if isinstance(problem, ServiceError) else repr(problem)

@@ -82,6 +82,10 @@ def stopped_while_frozen(c: Context, n: Expr, s: Expr) -> Expr:
     return (c.node_of[s] == n) & (c.state[s] == "freeze") & c.stopped_for_shutdown[n, s]
 
 
+def _is_stop_unreported(c: Context, n: Expr, s: Expr) -> Expr:
+    return stopped_while_frozen(c, n, s) & (c.published_outcome[s] == "none")
+
+
 def invalidate_lock_reads(c: Context, n: Expr) -> None:
     """Invalidate what masters and late requests have read of this node's lock."""
     c.seen_lock_unchanged[:] = lambda m: c.seen_lock_unchanged[m] & ~relies_on_lock(c, m, n)
@@ -169,10 +173,7 @@ class LrmSemantics:
             protocol.RELEASE_PUBLISHED: lambda c, n: c.release_published[n],
             protocol.ROUND_LATE: lambda c, n: UNKNOWN,
             protocol.RESULTS_NEW: lambda c, n: some(
-                service,
-                lambda s: (
-                    (c.outcome[n, s] != "none") | (stopped_while_frozen(c, n, s) & (c.published_outcome[s] == "none"))
-                ),
+                service, lambda s: (c.outcome[n, s] != "none") | _is_stop_unreported(c, n, s)
             ),
             protocol.ALL_STOPPED: self._has_stopped_all,
             GRANTED: lambda c, n: c.store_answer[n] == "granted",
@@ -205,6 +206,7 @@ class LrmSemantics:
         return {
             protocol.GUARD_ATTEMPTS_LEFT: at_shutdown(lambda c, n: TRUE),
             protocol.SERVICES_LEFT: at_shutdown(lambda c, n: TRUE),
+            protocol.STOPS_UNREPORTED: at_shutdown(lambda c, n: some(service, lambda s: _is_stop_unreported(c, n, s))),
             protocol.STOP_DUE: at_shutdown(lambda c, n: some(service, lambda s: self.stop_ready(c, n, s))),
             protocol.STOPS_DONE: at_shutdown(self._has_stopped_all),
         }
@@ -527,8 +529,11 @@ def _escapes_kill(c: Context, n: Expr, s: Expr) -> Expr:
 
 
 def _stop_all(c: Context, n: Expr) -> None:
-    """End the node's services. Nothing relies on these stops, so the model needs no workers for them."""
+    """End the node's services. The LRM waits for these stops, so the model needs no workers for them."""
     c.runs[n, :] = False
+    c.stopped_for_shutdown[n, :] = lambda s: (
+        c.stopped_for_shutdown[n, s] | ((c.node_of[s] == n) & (c.state[s] != "new") & ~c.orphaned[n])
+    )
 
 
 def _kill(c: Context, n: Expr) -> None:

@@ -142,7 +142,7 @@ def _is_just_fenced(case: ServiceStep) -> bool:
 
 
 def _is_ignoring(case: ServiceStep) -> bool:
-    return case.round_state.is_handed_over() and case.round_state.is_disarming()
+    return case.round_state.status.is_handed_over() and case.round_state.is_disarming()
 
 
 def _keep_command(case: ServiceStep) -> None:
@@ -229,6 +229,7 @@ class PveCrm(Crm):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._tracker = self.watch.tracker = RestartableTracker()
+        self.lrm_watch.limit_s = float("inf")
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         self.watch.outage_since_s = None  # an outage of the store counts as an absence of the other nodes

@@ -12,7 +12,16 @@ from hacore.evidence import side_effects
 from hacore.evidence.health import HealthTracker
 from hacore.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey
 from hacore.operations.jobs import JobOperations
-from hacore.protocol.requests import Message, Outcome, PowerOutcome, Request, RequestGenerator, Sleep, Unavailable
+from hacore.protocol.requests import (
+    STATE_DISK,
+    Message,
+    Outcome,
+    PowerOutcome,
+    Request,
+    RequestGenerator,
+    Sleep,
+    Unavailable,
+)
 
 _ROOT_GROUP, _SOCKET = "/sys/fs/cgroup", "/run/docker.sock"
 _WORDS = side_effects.split_words("/usr/bin/docker run --rm image")
@@ -175,6 +184,10 @@ class Node:
     """The node does not boot any more."""
     has_watchdog: bool = True
     """False: the hardware watchdog cannot be opened."""
+    can_start_lrm: bool = True
+    """False: no new LRM gets to its first round, as after a broken update."""
+    hanging: set[str] = field(default_factory=set)
+    """STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
     boot_number: int = 0
     clock_rate: float = 1.0
     clock_offset_s: float = 0.0
@@ -210,6 +223,11 @@ class Node:
     def boot_id(self) -> str:
         """The name of this boot, in traces and in the registration of the machine."""
         return f"{self.name}.{self.boot_number}"
+
+    @property
+    def can_work(self) -> bool:
+        """Whether the node has no lasting fault that keeps it from running services while it is on."""
+        return self.has_watchdog and self.can_start_lrm and STATE_DISK not in self.hanging
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

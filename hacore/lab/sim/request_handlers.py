@@ -30,7 +30,9 @@ from hacore.operations.searches import CopySearch, is_present
 from hacore.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.protocol.locks import Lock
 from hacore.protocol.requests import (
+    HANG_NOTICE,
     NO_ANSWER,
+    STATE_DISK,
     AbortOperation,
     Accepted,
     AskPeers,
@@ -104,6 +106,13 @@ ANSWER_LATER = (True, None)
 """A handler's result if a later event will deliver the answer."""
 
 
+def _must_hang(node: Node, request: Request[Any]) -> bool:
+    """Whether a worker gets no answer for now. Probes need no disk, but starts and stops are recorded there."""
+    if isinstance(request, Probe):
+        return request.sid in node.hanging
+    return isinstance(request, Start | Stop) and STATE_DISK in node.hanging
+
+
 class RequestHandler:
     """Answers requests, immediately or by a later event."""
 
@@ -167,7 +176,16 @@ class RequestHandler:
 
     def handle(self, process: SimProcess, request: Request[Any]) -> tuple[bool, Any]:
         """Return whether the answer is delivered later, and the answer if not."""
+        if process.node.hanging and _must_hang(process.node, request):
+            retry = partial(self._handle_again, process, request)
+            self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))
+            return ANSWER_LATER
         return self._handlers[type(request)](process, request)
+
+    def _handle_again(self, process: SimProcess, request: Request[Any]) -> None:
+        is_pending, answer = self.handle(process, request)
+        if not is_pending:
+            self.sim.answer(process, answer)
 
     def _log_row(self, process: SimProcess, request: RowFired) -> tuple[bool, None]:
         if request.row not in ROUTINE_ROWS:
@@ -187,6 +205,9 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> tuple[bool, Any]:
         ended, process.outcomes = tuple(process.outcomes), []
+        if hanging := process.node.hanging:
+            noticed = hanging & {STATE_DISK, *(worker.machine.job.sid for worker in process.node.workers)}
+            ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
         return False, ended
 
     def _run_check(self, lrm: SimProcess, request: RunCheck) -> tuple[bool, None]:

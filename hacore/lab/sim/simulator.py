@@ -42,6 +42,7 @@ from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
     EXIT_NOTICE,
     JSON,
+    STATE_DISK,
     Committed,
     Conflict,
     Job,
@@ -184,6 +185,7 @@ class Simulator(SimulatorCore):
         node.pending_writes.clear()
         node.survivors.clear()
         node.reset_reasons = ()
+        node.hanging &= {STATE_DISK}
         self.services.end_all(name)
         node.copies, node.autostart = node.autostart, set()
 
@@ -328,7 +330,10 @@ class Simulator(SimulatorCore):
     # --------------------------------------------------------------------------------------------------- processes
 
     def _start_round(self, process: SimProcess) -> None:
-        if process.alive:
+        if process.alive and process.kind == "lrm" and process.generator is None and not process.node.can_start_lrm:
+            self.disturb(process.node)  # it takes over no deadline
+            self.schedule(RESTART_DELAY_S, lambda: self._start_round(process))
+        elif process.alive:
             process.sleep = None
             process.generator = process.machine.run_round()
             self.proceed(process, lambda: self._send(process, None))

@@ -14,6 +14,7 @@ from __future__ import annotations
 from math import inf
 from typing import Any
 
+from hacore.daemons.defects import LRM_START_S, PROBATION_S
 from hacore.documents.schema import STATUS
 from hacore.lab.sim.simulator import Simulator
 from hacore.protocol.durations import Timing
@@ -99,6 +100,9 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_waiting else 0.0,
+        *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_time.is_running),
+        *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
+        *(LRM_START_S + 2 * timing.lock_ttl_s for node in sim.nodes.values() if not node.can_start_lrm),
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
             check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)

@@ -62,7 +62,7 @@ ROWS_OUTSIDE_SPEC = (
         "lrm.active.set_mode_disarm",
         "lrm.wait.set_mode_disarm",
     ),
-    *("lrm.wait.set_mode_maintenance", "lrm.wait.lock_left_behind"),
+    *("lrm.wait.set_mode_maintenance", "lrm.wait.lock_left_behind", "lrm.wait.report_stops"),
 )
 """Prefixes of the rows that the specification does not cover."""
 

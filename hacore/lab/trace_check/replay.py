@@ -20,12 +20,13 @@ from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.worker import Worker
 from hacore.protocol.properties import REPLAY
-from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Request
+from hacore.protocol.requests import EXIT_NOTICE, HANG_NOTICE, Job, Outcome, Request
 from hacore.trace.format import as_recorded, decode_answer, request_fields
 from hacore.trace.reader import Line, ProcessRun, TraceProblem
 
 _HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""
+_NOTICES = frozenset({EXIT_NOTICE, HANG_NOTICE})
 
 DAEMON_CLASSES: dict[str, type[Crm] | type[Lrm]] = {"crm": Crm, "lrm": Lrm}
 ENVELOPE_KEYS = frozenset({"t", "node", "daemon", "worker", "request_id", "answer"})
@@ -128,7 +129,7 @@ class _Replay:
                 del self.workers[outcome.sid, outcome.request_id]  # its host reported this for it
             elif self.jobs[outcome.sid, outcome.request_id] and outcome.code == "unknown":
                 self.jobs[outcome.sid, outcome.request_id].popleft()  # the same, before its first request was answered
-            elif (outcome.sid, outcome.request_id) not in self.ignored and outcome.code != EXIT_NOTICE:
+            elif (outcome.sid, outcome.request_id) not in self.ignored and outcome.code not in _NOTICES:
                 yield TraceProblem.at(
                     REPLAY,
                     f"no worker had the outcome {outcome.code} for {outcome.sid}, request {outcome.request_id}",

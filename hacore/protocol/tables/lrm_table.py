@@ -49,10 +49,11 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
    reset is needed, no LRM takes over the deadline, because what the kill has left can no longer be seen.
 10. A shutdown stops the services in every state. Without the store, the stops last at most as long as the lease, and a
     kill then verifies that nothing is left. Frozen services are guarded again first, so that the master learns of their
-    stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog: such a stop starts
-    nothing, and is not reported, so no master relies on it. If a stop keeps failing, the LRM drains its node instead,
-    so that the master can move the other services.
-11. An LRM that cannot open its watchdog reports that defect, and keeps trying. The master treats its node as lost.
+    stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog. Such a stop starts
+    nothing, and is reported only for a frozen service, which nothing but a thaw starts again. If a stop is overdue,
+    the LRM drains its node instead, so that the master can move the other services.
+11. An LRM that cannot open its watchdog reports that defect, and keeps trying. The master treats its node as lost. The
+    same holds if the node's disk or a job hangs.
 """
 
 # ---------------------------------------------------------------------------------------------------------- facts
@@ -87,7 +88,7 @@ POLICY_FREEZE = Fact(
 POLICY_MIGRATE = Fact(
     "POLICY_MIGRATE",
     FactSource.READ,
-    "The shutdown policy moves services away before a shutdown, or a stop for it keeps failing; and they can move.",
+    "The shutdown policy moves services away before a shutdown, or a stop for it is overdue; and they can move.",
 )
 MODE_ACTIVE = Fact("MODE_ACTIVE", FactSource.READ, "This LRM's published mode is active.")
 MODE_IDLE = Fact("MODE_IDLE", FactSource.READ, "This LRM's published mode is idle.")
@@ -137,6 +138,12 @@ GUARD_ATTEMPTS_LEFT = Fact(
 )
 SERVICES_LEFT = Fact(
     "SERVICES_LEFT", FactSource.LOCAL, "A service may run here, and no attempt to stop it for the shutdown has ended."
+)
+STOPS_UNREPORTED = Fact(
+    "STOPS_UNREPORTED",
+    FactSource.READ,
+    "A frozen service was stopped for the shutdown a few rounds ago at most, and that is not published. No earlier LRM "
+    "has left a deadline, and no disarm lets operators move services.",
 )
 RESUME_DUE = Fact(
     "RESUME_DUE",
@@ -196,7 +203,7 @@ RELEASE_LOCK = Action("RELEASE_LOCK", Scope.STORE, "Free the node's lock, and ke
 PUBLISH = Action("PUBLISH", Scope.STORE, "Write this LRM's status: mode, generation, and outcomes by request id.")
 SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for each chosen job.")
 STOP_UNGUARDED = Action(
-    "STOP_UNGUARDED", Scope.SERVICE, "Begin the stops for the shutdown that are due; their outcomes are not published."
+    "STOP_UNGUARDED", Scope.SERVICE, "Begin the stops for the shutdown that are due, without lock and watchdog."
 )
 END_ORPHANS = Action("END_ORPHANS", Scope.SERVICE, "End the commands that the workers of a killed LRM have left.")
 RESUME_WATCHDOG = Action("RESUME_WATCHDOG", Scope.DEVICE, "Take over the deadline of a vanished client, unchanged.")
@@ -390,6 +397,13 @@ UNGUARDED_SHUTDOWN_ROWS = (
         "wait.round_done",
         do=(STOP_UNGUARDED,),
         why="otherwise the init system would kill them",
+    ),
+    Row(
+        "lrm.wait.report_stops",
+        "wait_for_agent_lock",
+        QUORATE & STOPS_UNREPORTED,
+        "wait.publishing",
+        why="if this node does not return, these services need no confirmation that it is off",
     ),
 )
 

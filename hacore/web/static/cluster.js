@@ -24,7 +24,7 @@ function reportSections(report) {
   const services = Object.entries(report.services);
   const wanted = services.filter(([, it]) => it.requested === "started");
   const online = nodes.filter(([, it]) => it.state === "online");
-  const running = wanted.filter(([, it]) => isRunning(it, report));
+  const running = wanted.filter(([, it]) => it.running);
   const were = isCurrent() ? "" : "were ";
   const notes = [
     ...report.warnings.slice(report.outdated.length).map((it) => note(it, "warning")),
@@ -44,14 +44,11 @@ function reportSections(report) {
       "section",
       h("h2", "Services"),
       services.length
-        ? h("div.card.flush", h("table", h("thead", head), h("tbody", services.map((it) => serviceRow(it, report)))))
+        ? h("div.card.flush", h("table", h("thead", head), h("tbody", services.map(serviceRow))))
         : note("There are no services; run `hacore add --help`."),
     ),
   ];
 }
-
-const isRunning = (service, report) =>
-  service.state === "started" && service.running && ["online", "maintenance"].includes(report.nodes[service.node]?.state);
 
 const facts = (pairs) => h("dl", Object.entries(pairs).map(([name, it]) => it && [h("dt", name), h("dd", it)]));
 
@@ -92,9 +89,9 @@ function monitoring(service) {
   return health(service) || (service.running && (service.has_health_check ? "health not reported" : "no health check"));
 }
 
-function serviceRow([sid, service], report) {
+function serviceRow([sid, service]) {
   const state = service.state ?? (service.requested === "ignored" ? "ignored" : "new");
-  const label = isRunning(service, report) ? "running" : state === "started" ? "started, unconfirmed" : state;
+  const label = service.running ? "running" : state === "started" ? "started, unconfirmed" : state;
   const notes = [
     service.comment,
     monitoring(service),

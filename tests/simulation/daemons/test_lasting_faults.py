@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 import pytest
 
 from hacore.daemons.base import Evaluators
+from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.rules import NodeAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
@@ -17,6 +18,7 @@ from hacore.lab.sim.faults.operation_checker import OperationChecker
 from hacore.lab.sim.skip_idle import advance
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.requests import STATE_DISK
 from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -97,6 +99,85 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
     assert cluster.list_warnings("n1") == []
 
 
+@pytest.mark.parametrize("how", ["power", "reboot"])
+def test_node_whose_lrm_does_not_start_loses_its_services_until_it_is_repaired(how: str) -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(home=NodeAffinity([APP], {"n1": 1}))
+    cluster.sim.nodes["n1"].can_start_lrm = False
+    if how == "reboot":
+        cluster.sim.shut_down("n1", how)
+    else:
+        cluster.sim.power_off("n1", how)
+        cluster.sim.boot("n1")
+    cluster.settle()
+    assert cluster.is_running_elsewhere(APP, "n1")
+    assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
+    cluster.sim.nodes["n1"].can_start_lrm = True
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n1"])
+
+
+def hang(subject: str, *nodes: str, limit_s: float = 10.0) -> CheckedCluster:
+    cluster = CheckedCluster()
+    cluster.sim.write(SETTINGS, {"hang_limit_s": limit_s})
+    for name in nodes:
+        cluster.sim.nodes[name].hanging.add(subject)
+    cluster.wait_until(10, lambda: cluster.list_warnings("n1") == [WarningCode.NODE_HANGING])
+    return cluster
+
+
+def count_resets(cluster: CheckedCluster) -> int:
+    return sum(node.boot_number - 1 for node in cluster.sim.nodes.values())
+
+
+@pytest.mark.parametrize(("subject", "warnings"), [(STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
+def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: str, warnings: list[WarningCode]) -> None:
+    cluster = hang(subject, "n1")
+    assert cluster.checker.read_view().services[APP].running == (subject == STATE_DISK)
+    cluster.settle()
+    assert cluster.is_running_elsewhere(APP, "n1")
+    assert (count_resets(cluster), cluster.list_warnings("n1")) == (1, warnings)
+
+
+@pytest.mark.parametrize(("nodes", "limit_s"), [(["n1", "n2", "n3"], 10.0), (["n1"], 0.0)])
+def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: list[str], limit_s: float) -> None:
+    cluster = hang(STATE_DISK, *nodes, limit_s=limit_s)
+    cluster.assert_never(30, lambda: not cluster.operator.is_running(*SIDS))
+    for name in reversed(nodes):
+        cluster.sim.nodes[name].hanging.clear()
+        cluster.assert_never(3, lambda: not cluster.operator.is_running(*SIDS))
+    assert cluster.list_warnings("n1") == []
+
+
+def test_hang_does_not_count_while_the_store_hangs_too() -> None:
+    cluster = hang(STATE_DISK, "n1")
+    for is_failing, duration_s in ((True, 30), (False, 3)):
+        for node in cluster.sim.nodes.values():
+            node.store_fails = is_failing
+        cluster.sim.run(duration_s)
+    cluster.sim.nodes["n1"].hanging.clear()
+    cluster.assert_never(20, lambda: not cluster.operator.is_running(*SIDS))
+
+
+def test_service_that_hangs_everywhere_has_only_one_node_reset() -> None:
+    cluster = hang(APP, "n1", "n2", "n3")
+    cluster.settle()
+    assert count_resets(cluster) == 1
+    assert cluster.list_warnings(cluster.operator.resources[APP].node) == [WarningCode.NODE_HANGING]
+
+
+@pytest.mark.parametrize(("mode", "is_stuck"), [("freeze", False), ("freeze", True), ("ignore", False)])
+def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: str, is_stuck: bool) -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"disarm-ha {mode}")
+    if is_stuck:
+        cluster.sim.services.stuck.add(OTHER)
+    cluster.sim.shut_down("n3", "shutdown")
+    cluster.assert_never(20, lambda: cluster.sim.nodes["n3"].armed)
+    cluster.give("arm-ha")
+    cluster.sim.run(TIMING.reboot_s)
+    assert cluster.is_running_elsewhere(OTHER, "n3") == (mode == "freeze" and not is_stuck)
+
+
 def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
     cluster.operator.configure("ct:stuck", Resource("n1"))
     cluster.wait_until(30, lambda: cluster.operator.is_running("ct:stuck"))
@@ -114,6 +195,19 @@ def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: s
     assert cluster.is_running_elsewhere(sid, "n1")
     cluster.sim.services.stuck.clear()
     cluster.wait_until(LIMIT_S, lambda: not cluster.sim.nodes["n1"].powered)
+
+
+@pytest.mark.parametrize(("how", "has_moved"), [("shutdown", True), ("reboot", False)])
+def test_slow_stop_delays_no_failover_and_causes_none(how: str, has_moved: bool) -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"relocate {DB} n1")
+    cluster.sim.nodes["n1"].hanging.add(DB)
+    cluster.sim.shut_down("n1", how)
+    cluster.sim.run(30)
+    assert (cluster.is_running_elsewhere(APP, "n1"), cluster.operator.find_nodes(DB)) == (has_moved, ["n1"])
+    cluster.sim.nodes["n1"].hanging.clear()
+    cluster.wait_until(30, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
 
 
 def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
@@ -269,7 +363,14 @@ class MuteLrm(Lrm):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.deadline.update_defects = lambda published: published  # type: ignore[method-assign] # the weakening
+        self.deadline.can_open = lambda: None  # type: ignore[method-assign] # the weakening
+
+
+class MuteCrm(Crm):
+    """Does not report that the LRM of its node takes no lock."""
+
+    def _is_lrm_missing(self) -> bool:
+        return False
 
 
 class WaitingLrm(Lrm):
@@ -279,7 +380,7 @@ class WaitingLrm(Lrm):
 
 
 def test_unreported_defect_violates_truth() -> None:
-    cluster = CheckedCluster(lrm=MuteLrm)
+    cluster = CheckedCluster(lrm=MuteLrm, crm=MuteCrm)
     cut_all_power_and_lose_watchdog(cluster)
     with pytest.raises(ViolationError, match=f"Truth: {APP} is shown as running on n1"):
         cluster.settle()

@@ -7,16 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.coverage_page import (
+from hacore.lab.sim.coverage import (
     FAULT_SEEDS,
     SCENARIO_DIR,
     SCENARIOS,
     UNSEEN_REASONS,
+    Coverage,
     coverage_page,
+    possible_pairs,
+    possible_values,
     seed_runs,
     simulated_coverage,
 )
-from hacore.lab.trace_check.coverage import Coverage, possible_pairs, possible_values
 from hacore.protocol.catalog import TABLES
 from hacore.trace.reader import read_traces
 from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows

@@ -13,7 +13,7 @@ from hacore.documents.schema import RESOURCES, STATUS
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster, make_report
 
 ALERTS = ROOT / "packaging/monitoring/alerts.yml"
 DASHBOARD = ALERTS.with_name("dashboard.json")
@@ -63,6 +63,7 @@ FAULTS = [
 def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
     """The series of `hacore metrics` for a healthy cluster."""
     populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
+    populated_cluster.write(**make_report("node1", "1"))
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
     populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())

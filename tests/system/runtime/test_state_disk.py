@@ -64,11 +64,16 @@ def restart_daemons(cluster: ProcessCluster) -> None:
     cluster.wait_for("everything to settle", cluster.is_settled)
 
 
+def wait_for_warning(cluster: ProcessCluster, text: str) -> None:
+    cluster.wait_for("the warning", lambda: text in cluster.run_hacore("status").stdout)
+
+
 def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
     subprocess.run(["fsfreeze", "--freeze", disk], check=True)
     try:
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
+        wait_for_warning(cluster, "the disk with its state does not answer")
         assert cluster.is_settled()
     finally:
         subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
@@ -86,3 +91,4 @@ def test_read_only_disk(cluster: ProcessCluster, disk: Path) -> None:
     """The kernel makes a file system read-only after an error of its disk."""
     with make_read_only(disk):
         restart_daemons(cluster)
+        wait_for_warning(cluster, "cannot be written")

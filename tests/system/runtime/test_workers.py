@@ -6,6 +6,7 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -16,6 +17,7 @@ from hacore.linux.process_search import find_process
 from hacore.operations import jobs
 from hacore.operations.driver import with_timeouts_of
 from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
+from hacore.runtime import workers
 from hacore.runtime.workers import Workers
 from hacore.trace.recorder import Trace
 from tests.support.store_locations import becomes_true
@@ -342,3 +344,22 @@ def test_start_does_not_wait_for_checks(node: WorkerNode) -> None:
         assert node.run_job("started", 7) == "success"
         assert len(gate.read_text()) == MAX_WORKERS
     assert becomes_true(lambda: len(node.workers.peek_outcomes()) == 2 * MAX_WORKERS)
+
+
+def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNode) -> None:
+    """One worker waits for its agent, and is seen doing so. The other is blocked in a system call."""
+    record = node.workers.started.path(SID)
+    record.parent.mkdir(exist_ok=True)
+    os.mkfifo(record)
+    (node.directory / "monitor").write_text("7\n")
+    agent = node.directory / "ocf" / "resource.d" / "test" / "address"
+    agent.write_text(f"#!/bin/sh\nwhile [ -p {record} ]; do sleep 0.1; done; exit 7\n")
+    for sid, name in ((SID, "test:it"), (ADDRESS, "test:address")):
+        node.workers.spawn(Spawn(Job("1", sid, "new", {"agent": name, "stop_timeout_s": 1})))
+    try:
+        with patch.object(workers, "MAX_SILENCE_S", 1.0):
+            assert becomes_true(lambda: node.workers.list_hanging() == [SID])
+    finally:
+        with record.open("r+b", buffering=0):
+            record.unlink()
+    assert becomes_true(lambda: not node.workers.list_jobs())

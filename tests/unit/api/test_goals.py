@@ -4,6 +4,8 @@ import pytest
 
 from hacore.api.goals import Progress, move_progress, shutdown_progress, stop_progress
 from hacore.documents.schema import Resource, ServiceRecord
+from hacore.manager.dry_run import with_documents
+from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import WHOLE, Health, Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
 
@@ -21,7 +23,8 @@ def test_move_names_the_health_check_that_it_waits_for() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("started", "n2", "1"))
     cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
-    assert move_progress(WEB, "n2")(cluster.snapshot()).text.endswith("has not passed its health check yet: refused")
+    snapshot = with_documents(cluster.snapshot(), {agent_lock_key("n2"): Lock("n2").to_document()})
+    assert move_progress(WEB, "n2")(snapshot).text.endswith("has not passed its health check yet: refused")
 
 
 def test_failed_stop_has_a_reason() -> None:

@@ -18,7 +18,7 @@ from hacore.documents.node_reports import PRESENCE_REPORT
 from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.manager.round_state import NodeObservations
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import JSON, Committed, Snapshot
 from tests.unit.manager.cluster_state import decide
 
@@ -27,6 +27,12 @@ NODES = ["node1", "node2", "node3"]
 
 def resource(node: str, state: str = "started", **more: Any) -> dict[str, Any]:
     return {"node": node, "state": state, "config": {"command": "exec sleep 1000"}, **more}
+
+
+def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
+    """Return the documents of an LRM that holds its lock, and has answered these requests with success."""
+    status = {"mode": "active", "results": dict.fromkeys(request_ids, "success"), **fields}
+    return {lrm_key(node): status, agent_lock_key(node): Lock(node, 1).to_document()}
 
 
 class FakeCluster:
@@ -105,6 +111,9 @@ class FakeCluster:
             report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results))
             if seen[lrm_key(node)].value != report:
                 writes[lrm_key(node)] = report
+            owner = node if results and mode != "disarm" else ""
+            if Lock.from_document(seen[agent_lock_key(node)]).owner != owner:
+                writes[agent_lock_key(node)] = Lock(owner, 1).to_document()
             new = {
                 record.request_id: "absent"
                 for record in status.services.values()

@@ -17,7 +17,7 @@ from hacore.config.machine import CONFIG_NAME
 from hacore.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.drivers.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
-from tests.unit.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report
 
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
@@ -53,6 +53,7 @@ class HealthyHost:
         patch.setattr(machine_checks, "can_abort_connections", lambda: True)
         cluster.put(SETTINGS, {"fencing": {"node2": [[{"agent": "fence_stand_in", "parameters": {}}]]}})
         cluster.put(RESOURCES, {"unit:web": {"node": "node2"}})
+        cluster.write(**make_report("node2", "1"))
         running = {"state": "started", "node": "node2", "request_id": "1", "running": True}
         cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"unit:web": running}})
         patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader._store), True))

@@ -106,6 +106,7 @@ def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
 
 def test_settings_are_shown(cluster: FakeCluster) -> None:
     assert cluster.run_json("settings") == {
+        "hang_limit_s": 60.0,
         "memory_ratio": 1,
         "shutdown_policy": "conditional",
         "if_isolated": "reset",
@@ -131,6 +132,7 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
         ["rebalance_hold_rounds", "3"],
         ["rebalance_margin", "0.1"],
         ["memory_ratio", "1.0"],
+        ["hang_limit_s", "60.0"],
         ["timing.round_s", "0.5"],
     ]
 

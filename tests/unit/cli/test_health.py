@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import lrm_key
-from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster
+from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, make_report
 
 ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
 ADD_GROUP = ("add", "group:new", "--node", "node1", "--members", "unit:db,unit:app")
@@ -57,7 +56,7 @@ def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
     cluster.put(STATUS, {"master": "node1", "nodes": {"node1": "online"}, "services": {"group:new": record}})
     for state, code in (("unknown", "health_unknown"), ("unhealthy", "service_unhealthy")):
         health = {"1": {"unit:db": {"state": state, "reason": "no answer"}}}
-        cluster.put(lrm_key("node1"), {"results": {"1": "success"}, "health": health})
+        cluster.write(**make_report("node1", "1", health=health))
         status = json.loads(cluster.run("status", "--json").stdout)
         assert code in [warning["code"] for warning in status["warning_details"]]
         assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("metrics").stdout

@@ -20,7 +20,7 @@ from hacore.drivers.stores import Store, StoreError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.web import metrics_server
 from hacore.web.metrics_server import MAX_CONNECTIONS, MetricsServer
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster, make_report
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z]+="(?:[^"\\\n]|\\.)*",?)*)\})? ([0-9.e+-]+)\Z')
 
@@ -54,6 +54,7 @@ def test_cluster_metrics(populated_cluster: FakeCluster) -> None:
     populated_cluster.put(
         STATUS, {"master": "node2", "nodes": {"node1": "fence", "node2": "online"}, "services": services}
     )
+    populated_cluster.write(**make_report("node2", "2"))
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 16_777_217, 3, 9.0).to_document())
     with populated_cluster.renew_manager_lock():
         metrics = read_metrics(populated_cluster)

@@ -4,7 +4,7 @@ import pytest
 
 from hacore.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.protocol.requests import JSON
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report
 
 SID, NAME = "mirror:db", "mirror:r0"
 KEY = record_key(NAME)
@@ -33,6 +33,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
     """The service runs on node1, and the replica on node2 is outdated."""
     cluster.write(**{RESOURCES: {SID: {"node": "node1"}}, KEY: {"current": ["node1"]}})
     place(cluster, "started")
+    cluster.write(**make_report("node1", "1"))
     report(cluster, "node1", is_primary=True)
     return cluster
 

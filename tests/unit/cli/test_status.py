@@ -19,7 +19,7 @@ from hacore.explain.conditions import format_age
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Problem, Unavailable
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
 
 RECORDS: dict[str, dict[str, Any]] = {
     "proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True},
@@ -49,6 +49,7 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
             },
             "resources": {**configured, "proc:new": resource("node1"), "proc:own": resource("node1", "ignored")},
             "commands": {"last_id": 9, "queue": [{"id": 9, "text": "stop proc:a 10"}]},
+            **make_report("node1", "1", mode="maintenance"),
             "lrm/node2": {"mode": "restart", "generation": 2, "results": {"1": "success"}},
             agent_lock_key("node2"): Lock("node2", 3, 1, 7.51).to_document(),
             agent_lock_key("node3"): Lock(FENCING_OWNER, 5, 0, 7.51).to_document(),
@@ -213,7 +214,7 @@ def test_text_report(active_cluster: FakeCluster) -> None:
     lines = [" ".join(line.split()) for line in active_cluster.run_ok("status").splitlines()]
     for line in (
         "master node2, token 7",
-        "node node1 maintenance, maintenance requested lrm not seen yet lock free, token 0 heartbeat 0",
+        "node node1 maintenance, maintenance requested lrm maintenance lock held by node1, token 1 heartbeat 0",
         "node node3 fence lrm not seen yet lock held for fencing, token 5 heartbeat 0",
         "service proc:a started, running node1 requested started no health check",
         "service proc:b migrate node1 -> node2 requested started",
@@ -240,8 +241,8 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
     cluster.write(
         **{
             RESOURCES: {"proc:a": resource("node1", version=2, restart_version=restart_version)},
-            STATUS: {"services": {"proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True}}},
-            "lrm/node1": dump(LrmStatus("active", 0, {"1": "success"}, versions)),
+            STATUS: {"nodes": {"node1": "online"}, "services": {"proc:a": RECORDS["proc:a"]}},
+            **make_report("node1", "1", versions=versions),
         }
     )
     (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]

@@ -68,6 +68,7 @@ class Example:
         return {
             MEMBERS: NODES,
             MANAGER_LOCK_KEY: Lock("node3", 1, 0, 9.0).to_document(),
+            agent_lock_key("node1"): Lock("node1", 1, 0, 9.0).to_document(),
             RESOURCES: {WEB: {**resource("node1"), **self.config}},
             STATUS: {"master": "node3", "nodes": nodes, "services": {WEB: record}, **self.status},
             "lrm/node1": {"mode": "active", "results": {"1": "success"}, **self.lrm},
@@ -136,9 +137,10 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.NODE_FENCING: Example(nodes={"node1": "fence"}),
     WarningCode.NODE_OFFLINE: Example(nodes=NODE1_LOST),
     WarningCode.NODE_DEFECTIVE: Example(documents={"defects/node1": {"watchdog": "its watchdog cannot be opened"}}),
-    WarningCode.NODE_SHUTTING_DOWN: Example(
-        lrm={"mode": "shutdown"}, documents={"lock/agent/node1": Lock("node1", 1, 0, 9.0).to_document()}
-    ),
+    WarningCode.NODE_SHUTTING_DOWN: Example(lrm={"mode": "shutdown"}),
+    WarningCode.NODE_HANGING: Example(documents={"hangs/node1": {WEB: f"an operation on {WEB} hangs"}}),
+    WarningCode.DISK_FULL: Example(documents={"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
+    WarningCode.REPORT_OUTDATED: Example(documents={agent_lock_key("node1"): Lock().to_document()}),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
     WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),
     WarningCode.NODE_CHECK_FAILING: Example(
@@ -147,7 +149,6 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.LEASE_EXTENDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
     WarningCode.LEASE_NOT_EXTENDED: Example(
         nodes=NODE1_LOST,
-        documents={agent_lock_key("node1"): Lock("node1", 1, 0, 9.0).to_document()},
         view={"extenders": {"node1": [], "node2": ["node3"]}},
     ),
     WarningCode.ALL_NODES_NEEDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
@@ -212,6 +213,36 @@ EXAMPLES: dict[WarningCode, Example] = {
 
 def test_healthy_cluster_has_no_condition() -> None:
     assert list(find_conditions(Example().build_view())) == []
+
+
+def after_boot() -> ClusterView:
+    documents = {**Example().build_view().snapshot.documents, "machine/node1": Document(CLONE, 2)}
+    return ClusterView(Snapshot(documents, 2), NOW_S)
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        after_boot(),
+        EXAMPLES[WarningCode.REPORT_OUTDATED].build_view(),
+        EXAMPLES[WarningCode.NODE_OFFLINE].build_view(),
+        EXAMPLES[WarningCode.NODE_HANGING].build_view(),
+        Example(lrm={"results": {"1": "unknown"}, **FAILURE}).build_view(),
+    ],
+    ids=["earlier boot", "no lock", "offline", "check hangs", "check fails"],
+)
+def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None:
+    status = build_status(view)
+    assert status.warnings
+    assert ("hacore_service_running", [WEB], False) in metrics._state_samples(status)
+    assert request_progress(WEB, view.snapshot).done is None
+    assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB, None).short
+
+
+def test_failing_stop_for_a_shutdown_is_shown_as_such() -> None:
+    problem = {"reason": "exit code 1", "at_s": NOW_S, "is_for_shutdown": True}
+    view = Example(lrm={"mode": "shutdown", "problems": {WEB: problem}}).build_view()
+    assert "cannot be stopped for the shutdown of node1" in str(view.services[WEB].problem)
 
 
 @pytest.mark.parametrize("code", EXAMPLES)

@@ -37,7 +37,7 @@ from hacore.drivers.services.container.container_engine import (
     describe_local_data,
     require_mounts,
 )
-from hacore.drivers.services.execution import pause, wait_until
+from hacore.drivers.services.execution import await_turn, pause, wait_until
 from hacore.drivers.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
 from hacore.evidence.verdicts import judge
@@ -304,7 +304,7 @@ class _Service:
             command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
             command += [*engine.list_options(), *_split(self.sid, config, "options")]
             command += [config["image"], *_split(self.sid, config, "command")]
-        with _SLICE_LOCK:
+        with await_turn(_SLICE_LOCK):
             systemctl.start_slice(self.sid, "hacore.slice")
         systemctl.start_slice(self.sid, engine.slice)
         self._write("record", msgspec.json.encode(_Record()))

@@ -1,15 +1,16 @@
 """Threads that operate on services, and that can be cancelled.
 
 Drivers need no argument for that: each command and each pause checks whether its thread was cancelled. In any other
-thread, the checks do nothing.
+thread, the checks do nothing. Each check also shows that the thread does not hang in a system call.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from math import inf
 from pathlib import Path
 
 from hacore.linux.clock import now_s
@@ -28,6 +29,8 @@ class OperationThread(Task):
         self.home, self.sid = home, sid
         self.cancelled = threading.Event()
         """Once this is set, the thread kills its command, and ends when nothing of that command is left."""
+        self.seen_s = now_s()
+        """When the thread last checked whether it is cancelled, or when its pause ends."""
 
     def run(self) -> None:
         with suppress(CancelledError):
@@ -42,16 +45,30 @@ def current_operation() -> OperationThread | None:
 
 def raise_if_cancelled() -> None:
     """Raise :class:`CancelledError` if the calling thread was cancelled."""
-    if (thread := current_operation()) and thread.cancelled.is_set():
-        raise CancelledError
+    if thread := current_operation():
+        thread.seen_s = now_s()
+        if thread.cancelled.is_set():
+            raise CancelledError
 
 
 def pause(duration_s: float) -> None:
     """Sleep; raise :class:`CancelledError` as soon as the calling thread is cancelled."""
     if (thread := current_operation()) is None:
         time.sleep(duration_s)
-    elif thread.cancelled.wait(duration_s):
+        return
+    thread.seen_s = now_s() + duration_s
+    if thread.cancelled.wait(duration_s):
         raise CancelledError
+
+
+@contextmanager
+def await_turn(lock: AbstractContextManager[object]) -> Iterator[None]:
+    """Hold a lock that other operations may hold for long. The wait for them does not count as a hang."""
+    if thread := current_operation():
+        thread.seen_s = inf
+    with lock:
+        raise_if_cancelled()
+        yield
 
 
 def wait_until(condition: Callable[[], bool], timeout_s: float, interval_s: float) -> bool:

@@ -13,6 +13,7 @@ from hacore.lab.sim.mirror import Mirror
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
+from hacore.protocol.requests import STATE_DISK
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
@@ -76,6 +77,9 @@ class FaultActions:
         self.actions["dead"] = partial(self._disable_node, self._destroy_node)
         self.actions["isolated"] = partial(self._disable_node, self._isolate_node)
         self.actions["no_watchdog"] = partial(self._disable_node, self._remove_watchdog)
+        self.actions["no_lrm"] = partial(self._disable_node, self._break_lrm)
+        self.actions["hanging_disk"] = partial(self._disable_node, self._hang_disk)
+        self.actions["hanging_job"] = partial(self._disable_node, self._hang_jobs)
         self.actions["unstoppable"] = self._block_stops_for_good
         self.has_lasting_faults = False
         """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
@@ -84,7 +88,9 @@ class FaultActions:
     def end_lasting_faults(self) -> None:
         """Repair the hardware, and remove the rules that would keep a service from moving on a command."""
         for name in self._disabled_nodes:
-            self.sim.nodes[name].is_defective, self.sim.nodes[name].has_watchdog = False, True
+            node = self.sim.nodes[name]
+            node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
+            node.hanging.clear()
         self._disabled_nodes.clear()
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
         rules = self.sim.store[RULES].value or {}
@@ -113,6 +119,19 @@ class FaultActions:
         """Let the next attempt to open the watchdog fail, as after a boot with a kernel that lacks its module."""
         self.sim.nodes[name].has_watchdog = False
         return f"the watchdog of {name} can no longer be opened"
+
+    def _break_lrm(self, name: str) -> str:
+        self.sim.nodes[name].can_start_lrm = False
+        return f"no new LRM starts on {name}"
+
+    def _hang_disk(self, name: str) -> str:
+        self.sim.nodes[name].hanging.add(STATE_DISK)
+        return f"the disk of {name} no longer answers"
+
+    def _hang_jobs(self, name: str) -> str:
+        sid = self._pick_sid()
+        self.sim.nodes[name].hanging.add(sid)
+        return f"each job for {sid} hangs on {name}, until that node is reset"
 
     def _block_stops_for_good(self) -> str:
         sid = self._pick_sid()

@@ -41,6 +41,7 @@ NEEDS_OPERATOR = frozenset(
         WarningCode.DISARMED,
         WarningCode.SHUT_DOWN,
         WarningCode.NODE_FENCING,
+        WarningCode.NODE_HANGING,
         WarningCode.NODE_SHUTTING_DOWN,
         WarningCode.SERVICE_FROZEN,
         WarningCode.WAITS_FOR_NODE,
@@ -120,7 +121,7 @@ class OperationChecker:
         return any(self._could_run(view, sid, node) for node in self.sim.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
-        is_healthy = node.powered and node.has_watchdog and self.sim.can_reach_store(node) and not node.shutdown_kind
+        is_healthy = node.powered and node.can_work and self.sim.can_reach_store(node) and not node.shutdown_kind
         names = view.manager.replicas.get(sid, ())
         has_data = all(node.name in (read_current(view.snapshot, name) or ()) for name in names)
         is_allowed = view.rules.allows(sid, node.name) and node.name not in view.manager.maintenance
