@@ -12,6 +12,7 @@ from collections.abc import Collection
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
 from hacore.documents.schema import Status, lrm_of
+from hacore.manager.node_lifecycle import has_released_lock
 from hacore.protocol.durations import Timing
 from hacore.protocol.requests import HANG_NOTICE, JSON, STATE_DISK, Outcome, Snapshot
 
@@ -117,7 +118,9 @@ class LrmWatch:
         if any(record.state in _STATES_WITH_JOB for record in records):
             return True
         frozen = {record.request_id for record in records if record.state == "freeze"}
-        return not frozen.isdisjoint(lrm_of(snapshot, self._node).results)  # these were stopped for a reboot
+        is_stopped_for_reboot = not frozen.isdisjoint(lrm_of(snapshot, self._node).results)
+        # After an orderly release, an update may take any time, and the services run meanwhile.
+        return is_stopped_for_reboot or (bool(frozen) and not has_released_lock(snapshot, self._node))
 
     def make_reports(self, now_s: float, *, is_missing: bool) -> dict[str, JSON]:
         """Return the report of the defect, if the LRM has been missing for too long. The LRM withdraws it."""

@@ -46,6 +46,8 @@ COPY_WARNING_S = 86400.0
 EXPIRY_WARNING_DAYS = 60
 RENEWAL_ADVICE = "renew it, on the machine that made it: hacore init --tls --rotate certificates"
 OFFLINE_STATES = frozenset({"unknown", "gone"})
+_GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
+"""The states in which a service may run, and is recovered when its node is fenced."""
 
 
 class Subject(StrEnum):
@@ -461,7 +463,9 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         return
     if not defect and (hangs := HANGS_REPORT.read(view.snapshot, name)):
         problem = f"services on {name} may be down, because {' and '.join(hangs.values())}"
-        remedy = f"check its storage; to recover them elsewhere now, run `hacore fencing off {name}`"
+        remedy = "check its storage"
+        if any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values()):
+            remedy += f"; to recover them elsewhere now, run `hacore fencing off {name}`"
         yield Condition(WarningCode.NODE_HANGING, name, problem, remedy)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         problem = f"starts on {name} may fail, because {shortage}"
@@ -578,8 +582,12 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.SERVICE_FROZEN, sid, problem, _advise_thaw(view, node, is_away=is_away))
     elif state is None and service.requested != "ignored" and not service.conflict:
         yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been processed by a master yet")
-    elif state == "new" and (is_away or describe_defects(view.snapshot, node)):
+    elif state == "new" and (is_away or _is_faulty(view, node)):
         yield _describe_absent_node(view, sid, service)
+
+
+def _is_faulty(view: ClusterView, node: str) -> bool:
+    return bool(describe_defects(view.snapshot, node) or HANGS_REPORT.read(view.snapshot, node))
 
 
 def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
@@ -587,7 +595,10 @@ def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
     confirm = f"run `hacore fencing confirm {node}`"
     if is_away:
         return f"if {node} is powered off, {confirm}"
-    return f"repair {node}, or power it off and {confirm}" if describe_defects(view.snapshot, node) else ""
+    if _is_faulty(view, node):
+        return f"repair {node}, or power it off and {confirm}"
+    is_guarding = view.nodes[node].lock.owner == node
+    return "" if is_guarding else f"if the LRM does not return, repair {node}, or power it off and {confirm}"
 
 
 def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -659,7 +670,7 @@ def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Con
         remedy = "see the log of hacore there"
     elif missing:
         problem = f"{sid} is not started on {node} before {', '.join(missing)} has reported whether it runs there"
-        remedy = ""
+        remedy = f"if that lasts, repair {missing[0]}, or power it off and run `hacore fencing confirm {missing[0]}`"
     else:
         return None
     return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy)

@@ -45,6 +45,7 @@ NEEDS_OPERATOR = frozenset(
         WarningCode.NODE_SHUTTING_DOWN,
         WarningCode.SERVICE_FROZEN,
         WarningCode.WAITS_FOR_NODE,
+        WarningCode.MAY_RUN_ELSEWHERE,
         WarningCode.SERVICE_ERROR,
         WarningCode.STOP_FAILED,
         WarningCode.SERVICE_PROBLEM,
