@@ -317,6 +317,12 @@ class StatusChanges:
         if outcome.is_absent:
             self.not_running.add(outcome.request_id)
 
+    def repeat_results(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
+        """Have these outcomes published although they are the same as before."""
+        for outcome in outcomes:
+            if outcome.code == self.get_result(outcome.request_id, duties):
+                self.results[outcome.request_id] = outcome.code
+
     def record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
         """Keep why the job failed, for operators; forget a problem after a start, stop or check that succeeds."""
         if outcome.code == "success":

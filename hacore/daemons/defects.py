@@ -11,7 +11,7 @@ from collections.abc import Collection
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT
-from hacore.documents.schema import Status, lrm_of
+from hacore.documents.schema import ServiceRecord, Status, lrm_of
 from hacore.manager.node_lifecycle import has_released_lock
 from hacore.protocol.durations import Timing
 from hacore.protocol.requests import HANG_NOTICE, JSON, STATE_DISK, Outcome, Snapshot
@@ -95,12 +95,23 @@ def _list_curable(hangs: Collection[str], snapshot: Snapshot, duties: NodeDuties
     """Return the hangs against which a failover may help."""
     if not (hangs and duties.settings.hang_limit_s):
         return []
-    others = (node for node in duties.status.online_nodes() if node != duties.node)
-    if all(HANGS_REPORT.read(snapshot, node) or DEFECTS_REPORT.read(snapshot, node) for node in others):
+    others = [node for node in duties.status.online_nodes() if node != duties.node]
+    reports = [HANGS_REPORT.read(snapshot, node) for node in others if not DEFECTS_REPORT.read(snapshot, node)]
+    if all(reports):
         return []
+    if STATE_DISK in hangs:
+        return [STATE_DISK]
+    if any(reports):  # shared storage may be the cause, which a node without services does not notice
+        return []
+    return [sid for sid, record in duties.local_records if sid in hangs and _needs_recovery(sid, record, duties)]
+
+
+def _needs_recovery(sid: str, record: ServiceRecord, duties: NodeDuties) -> bool:
+    """Whether the end of the service's hanging job is worth a reset of the node."""
+    resource = duties.resource_or_default(sid)
+    is_wanted = resource.state == "started" or resource.fence_if_stuck
     # A service that hangs again right after its recovery would have one node after the other reset.
-    sids = {sid for sid, record in duties.local_records if record.state in _RECOVERABLE_STATES and not record.recovered}
-    return [subject for subject in hangs if subject == STATE_DISK or subject in sids]
+    return is_wanted and record.state in _RECOVERABLE_STATES and not record.recovered
 
 
 class LrmWatch:

@@ -38,7 +38,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.manager.node_checks import check_reports_of
-from hacore.manager.node_lifecycle import machine_key
+from hacore.manager.node_lifecycle import has_reported_since_boot, machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
@@ -238,9 +238,9 @@ class Lrm(Daemon):
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
-        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix]
+        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node)]
         if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
-            keys += [CHECKS_REPORT.prefix, machine_key(self.node)]
+            keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
@@ -274,6 +274,8 @@ class Lrm(Daemon):
 
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
+        if not has_reported_since_boot(self.view.snapshot, self.node):
+            self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
         self.jobs.report_shutdown_stops(self.duties)
         self.jobs.workers.outcomes = ()
 

@@ -564,6 +564,8 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     node, state, manager = service.node, service.state, view.manager
     is_away = node not in view.nodes or view.nodes[node].state in OFFLINE_STATES
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
+    is_moved_by_hand = sid in view.resources and view.resources[sid].node != node
+    is_stopped_for_reboot = (state, service.outcome) == ("freeze", "success") and not is_moved_by_hand
     if state == "error":
         yield _describe_error(view, sid, service)
     elif state == UNREADABLE:
@@ -574,7 +576,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         problem = f"{sid} cannot be recovered: no allowed node is online"
         yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, refers_to_why=True)
-    elif (state, service.outcome) == ("freeze", "success") or (is_start_due and node in manager.awaited_nodes):
+    elif is_stopped_for_reboot or (is_start_due and node in manager.awaited_nodes):
         problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
     elif state == "freeze" and manager.disarm is None:

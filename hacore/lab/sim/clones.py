@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.documents.schema import lrm_key
 from hacore.lab.sim.node_state import Node
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.protocol.properties import ONE_LOCK_OWNER
-from hacore.protocol.requests import Committed, Transact
+from hacore.protocol.requests import Committed
 
 RETRY_INTERVAL_S = 1.0
 
@@ -32,8 +31,6 @@ class Clones:
         if name not in self._cloned:
             self._cloned.add(name)
             self._try_once(Registration(name, _identify(original, name), is_reload=True), original)
-            if report := sim.store[lrm_key(name)].value:  # a real node registers before its LRM reports
-                sim.commit(None, Transact({}, {lrm_key(name): report}))
         clone = Node(f"clone {sim.next_number()} of {name}", powered=True)
         sim.schedule(duration_s, lambda: setattr(clone, "powered", False))
 

@@ -554,9 +554,9 @@ FREEZE_ROWS = (
     Row(
         "service.freeze.not_returned",
         "freeze",
-        NODE_OVERDUE & SUCCEEDED & ~DISARMING,
+        NODE_OVERDUE & SUCCEEDED & ~DISARMING & ~CONFIGURED_ELSEWHERE,
         "recovery",
-        why="its LRM has stopped it before the reboot, and only a thaw can start it again",
+        why="its LRM has stopped it before the reboot, and only a thaw or a move by hand can start it again",
     ),
     Row(
         "service.freeze.acknowledge",

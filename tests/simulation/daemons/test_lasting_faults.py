@@ -178,6 +178,36 @@ def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: st
     assert cluster.is_running_elsewhere(OTHER, "n3") == (mode == "freeze" and not is_stuck)
 
 
+def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
+    cluster = CheckedCluster()
+    cluster.give("disarm-ha freeze")
+    cluster.operator.change_service(OTHER, "manual-migrate", "n2")
+    cluster.sim.shut_down("n3", "shutdown")
+    cluster.sim.run(20)
+    cluster.give("arm-ha")
+    assert (cluster.operator.find_nodes(OTHER), cluster.list_warnings(OTHER)) == ([], [WarningCode.SERVICE_FROZEN])
+
+
+def test_jobs_that_hang_on_several_nodes_reset_none() -> None:
+    cluster = hang(APP, "n1")
+    cluster.sim.nodes["n2"].hanging.add(DB)
+    cluster.assert_never(30, lambda: count_resets(cluster) > 0)
+
+
+def test_hang_of_a_service_that_should_not_run_resets_no_node() -> None:
+    cluster = hang(APP, "n1")
+    cluster.operator.request(APP, "disabled")
+    cluster.assert_never(30, lambda: count_resets(cluster) > 0)
+
+
+def test_unchanged_result_is_reported_again_after_a_registration() -> None:
+    cluster = CheckedCluster()
+    cluster.sim.run(3)
+    cluster.sim.clones.boot_clone(cluster.sim.nodes["n1"], 1)
+    assert not cluster.checker.read_view().services[APP].running
+    cluster.wait_until(10, lambda: cluster.checker.read_view().services[APP].running)
+
+
 def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
     cluster.operator.configure("ct:stuck", Resource("n1"))
     cluster.wait_until(30, lambda: cluster.operator.is_running("ct:stuck"))
