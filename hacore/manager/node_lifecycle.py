@@ -86,10 +86,13 @@ def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
 
 def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[str]:
     old, new = status_of(before).services, status_of(snapshot).services
-    lrm = lrm_of(snapshot, node)
+    lrm, old_resources, resources = lrm_of(snapshot, node), resources_of(before), resources_of(snapshot)
+    changed = {sid for sid in old_resources if sid in resources and resources[sid].state != old_resources[sid].state}
     for sid, old_record in sorted(old.items()):
         if old_record.node != node or old_record.state == "request_start":
             continue
+        if sid in changed and (sid not in new or new[sid].state in STABLE_STATES):
+            continue  # an operator has requested another state meanwhile
         if sid not in new:
             yield f"{sid} is no longer managed"
         elif new[sid].node != node:

@@ -102,3 +102,15 @@ def test_service_that_a_backup_has_stopped_is_no_difference() -> None:
 
 def test_other_request_ids_are_no_difference() -> None:
     assert first_difference(snapshot(), snapshot(**{STATUS: web(request_id="7")}), "node1") == ""
+
+
+@pytest.mark.parametrize(("old", "new"), [("started", "stopped"), ("stopped", "started")])
+def test_request_during_the_update_is_no_difference_once_the_freeze_has_ended(old: str, new: str) -> None:
+    def build(requested: str, state: str) -> Snapshot:
+        resources = {"proc:web": {"node": "node1", "state": requested}}
+        return snapshot(**{RESOURCES: resources, STATUS: web(state=state, running=state == "started")})
+
+    assert first_difference(build(old, old), build(new, new), "node1") == ""
+    assert first_difference(build(old, old), build(new, "freeze"), "node1")
+    assert first_difference(build(old, old), build(new, "error"), "node1")
+    assert first_difference(build(old, old), build(old, new), "node1")
