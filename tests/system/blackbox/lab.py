@@ -1,0 +1,363 @@
+"""A real cluster as a black box: commands and faults go in, and the checker judges what comes out.
+
+Each method that injects a fault or changes a request also records that in ``world``. :meth:`Lab.settle` then checks all
+properties, so a test needs assertions only for what is special about its case. Faults last until they are repaired.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import tomli_w
+
+from tests.support.clusters.namespace_cluster import CLIENT_PORT, PEER_PORT
+from tests.support.clusters.process_cluster import hacore_command
+from tests.system.blackbox import checker
+from tests.system.blackbox.checker import Fault, Node, Run, Service, World
+from tests.system.blackbox.machines import LabMachines
+
+NODES = ("node1", "node2", "node3")
+LIMIT_S = 120
+"""Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
+WAIT = f"--wait {LIMIT_S}"
+TIMING = {
+    **{"outage_s": 5, "pause_s": 3, "heartbeat_s": 1, "call_timeout_s": 0.3, "offline_s": 5},
+    **{"monitor_s": 2, "max_start_pause_s": 4, "failback_delay_s": 2, "reboot_s": 10 * LIMIT_S},
+}
+"""A lock lives for 13 s. A service that waits for ``reboot_s`` exceeds the limit."""
+
+
+def is_locked(path: Path) -> bool:
+    with path.open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
+def finish(process: subprocess.Popen[str], code: int | None = 0) -> str:
+    """Return the standard output of a command, which must exit with ``code`` unless that is None."""
+    output, errors = process.communicate(timeout=2 * LIMIT_S)
+    assert "Traceback" not in errors, errors
+    assert code in {None, process.returncode}, f"{process.args!r}: {process.returncode}\n{output}{errors}"
+    return output
+
+
+class Lab:
+    """Three nodes in ``path``, which are off until :meth:`start`."""
+
+    def __init__(self, path: Path) -> None:
+        self.path, self.machines = path, LabMachines(path, len(NODES))
+        self.world = World({name: Node() for name in NODES}, {})
+        self._repairs = {name: ExitStack() for name in NODES}
+        self._began_s = time.monotonic()
+        self._settled_runs: list[Run] = []
+        # These two collect what has happened since the cluster has last settled.
+        self._allowed_stops: set[tuple[str, str]] = set()
+        self._fault_count = 0
+
+    def start(self, *services: Service, **timing: float) -> None:
+        """Create a cluster with these services, and wait until `hacore status` shows them as they run."""
+        self.machines.create_cluster(TIMING | timing)
+        self.wait_until("all nodes are online", lambda: not self._check_status([], self._read_status()))
+        self.world.services = {service.sid: service for service in services}
+        definitions = {service.sid: self._define(service) for service in services}
+        rules = {name: rule for service in services for name, rule in _define_rules(service)}
+        (self.path / "cluster.toml").write_text(tomli_w.dumps({"services": definitions, "rules": rules}))
+        self.run(f"apply {self.path / 'cluster.toml'}")
+        self.settle(is_thorough=False)
+
+    def _define(self, service: Service) -> dict[str, Any]:
+        def configure(program: str) -> dict[str, Any]:
+            if program.startswith("ocf:"):
+                return {"agent": "lab:agent", "parameters": {"name": program, "lab": str(self.path)}}
+            return {"command": f"exec {self.path}/service.sh {program}"}
+
+        parts = {member.partition(":")[2]: configure(member) for member in service.members}
+        config = {"members": service.members, **parts} if parts else configure(service.sid)
+        definition = {"node": service.node, "shared_storage": False, "config": config}
+        if service.memory_percent:
+            node_mib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2**20
+            definition["memory"] = f"{node_mib * service.memory_percent // 100}M"
+        if service.has_health_check:
+            command = f"touch {self.path}/state/$(uname -n)"
+            definition["health"] = {"command": command, "interval_s": 2, "timeout_s": 5, "retries": 2}
+        return definition
+
+    def close(self) -> None:
+        with ExitStack() as cleanup:
+            cleanup.callback(self.machines.close)
+            for repairs in self._repairs.values():
+                cleanup.push(repairs)
+
+    def _log(self, text: str) -> None:
+        print(f"{time.monotonic() - self._began_s:6.1f} {text}")
+
+    # ---------------------------------------------------------------------------------------------------- commands
+
+    def spawn(self, command: str, node: str = "") -> subprocess.Popen[str]:
+        """Start a command of hacore, by default on the first node that has not failed."""
+        node = node or next((name for name in NODES if not self.world.nodes[name].has_failed), NODES[0])
+        return self.machines.spawn(node, *hacore_command(self.machines.config_dir(node), *command.split()))
+
+    def run(self, command: str, node: str = "", code: int | None = 0) -> str:
+        """Return the output of a command of hacore; see :func:`finish`."""
+        self._log(f"hacore {command}")
+        return finish(self.spawn(command, node), code)
+
+    def request(self, sid: str, state: str) -> None:
+        self.world.services[sid].requested = state
+        self._note_reasons()
+        self.run({"started": f"start {sid}", "stopped": f"stop {sid}"}.get(state, f"set {sid} --state {state}"))
+
+    def relocate(self, sid: str, node: str) -> None:
+        self._allowed_stops.add((sid, self.locate(sid)))
+        self.run(f"relocate {sid} {node}")
+
+    def begin_maintenance(self, node: str) -> None:
+        self.world.nodes[node].is_in_maintenance = True
+        for sid, service in self.world.services.items():
+            if self.locate(sid) == node:
+                service.drained_from.add(node)
+        self._note_reasons()
+        self.run(f"node-maintenance enable {node}")
+
+    def end_maintenance(self, node: str) -> None:
+        self.world.nodes[node].is_in_maintenance = False
+        self._note_reasons()
+        self.run(f"node-maintenance disable {node}")
+
+    def disarm(self) -> None:
+        self.world.is_disarmed = True
+        self.run(f"disarm {WAIT}")
+
+    def arm(self) -> None:
+        self.world.is_disarmed = False
+        self.run(f"arm {WAIT}")
+
+    # ------------------------------------------------------------------------------------------------------ faults
+
+    def _add_fault(self, node: str, fault: Fault) -> None:
+        self._log(f"{node}: {fault.name}")
+        self.world.nodes[node].faults.add(fault)
+        self._fault_count += 1
+        self._note_reasons()
+
+    def _run_shell(self, node: str, script: str) -> None:
+        self._log(f"{node}: {script}")
+        finish(self.machines.spawn(node, "sh", "-ec", script))
+
+    def power_off(self, node: str) -> None:
+        self._add_fault(node, Fault.OFF)
+        self.machines.power_off(node)
+
+    def power_on(self, node: str) -> None:
+        self._log(f"{node}: power on")
+        self.world.nodes[node].faults -= {Fault.OFF, Fault.SHUTTING_DOWN}
+        self._note_reasons()
+        self.machines.set_power(node, "on")
+        self.machines.wait_for_boot(node)
+
+    def begin_shutdown(self, node: str, *, for_reboot: bool = False) -> None:
+        self._add_fault(node, Fault.SHUTTING_DOWN)
+        signal = "USR1" if for_reboot else "TERM"
+        self._run_shell(node, f"touch /run/shutdown; kill -{signal} $(cat /run/hacore.pid)")
+
+    def shut_down(self, node: str, *, for_reboot: bool = False) -> None:
+        """Shut a node down in order. It stays off until :meth:`power_on`."""
+        self.begin_shutdown(node, for_reboot=for_reboot)
+        self.wait_until(f"{node} is off", lambda: self.machines.host_status()[node]["power"] == "off")
+        self.world.nodes[node].faults.add(Fault.OFF)
+
+    def unplug(self, node: str) -> None:
+        self._drop_packets(node, "iif eth0", "oif eth0")
+
+    def block_store(self, node: str) -> None:
+        """Block etcd's ports in the node's firewall. The nodes still reach each other."""
+        ports = f"{{ {CLIENT_PORT}, {PEER_PORT} }}"
+        self._drop_packets(node, f"tcp dport {ports}", f"tcp dport {ports}")
+
+    def _drop_packets(self, node: str, incoming: str, outgoing: str) -> None:
+        self._add_fault(node, Fault.NO_STORE)
+        nft = [*self.machines.net.command_prefix(NODES.index(node)), "nft"]
+        for hook, match in {"input": incoming, "output": outgoing}.items():
+            chain = f"chain {hook} {{ type filter hook {hook} priority 0; {match} drop; }}"
+            subprocess.run([*nft, f"table inet lab {{ {chain}; }}"], check=True)
+        self._repairs[node].callback(subprocess.run, [*nft, "delete table inet lab"], check=True)
+
+    def remove_watchdog(self, node: str) -> None:
+        """Let a node that is off boot without a watchdog."""
+        self._add_fault(node, Fault.NO_WATCHDOG)
+        self.machines.remove_watchdog(node)
+        self._repairs[node].callback(self.machines.connect_watchdog, node)
+
+    def freeze_disk(self, node: str) -> None:
+        """Let the node's disk hang. A reset ends its processes, but the node boots only after the repair."""
+        self.run("settings set hang_limit_s=2")
+        self._add_fault(node, Fault.FROZEN_DISK)
+        self._repairs[node].enter_context(self.machines.freeze_disk(node))
+
+    def fill_disk(self, node: str) -> None:
+        self._add_fault(node, Fault.FULL_DISK)
+        self._repairs[node].enter_context(self.machines.fill_disk(node))
+
+    def repair(self, node: str) -> None:
+        """End all faults of a node."""
+        self._log(f"{node}: repaired")
+        self._repairs[node].close()
+        self.world.nodes[node].faults.clear()
+        self.power_on(node)
+
+    @contextmanager
+    def stop_etcd(self) -> Iterator[None]:
+        """Keep all members of etcd down, which is no reason to stop a service."""
+        flag = self.path / "flags/no-etcd"
+        flag.touch()
+        for node in NODES:
+            self._run_shell(node, "kill -KILL $(cat /run/etcd.pid)")
+        yield
+        flag.unlink()
+
+    def crash(self, sid: str) -> None:
+        """Kill the main process of a service, or of a group's last member, but not its helper process."""
+        node, program, runs = self.locate(sid), self.world.services[sid].programs[-1], self.read_runs()
+        self._allowed_stops.add((sid, node))
+        self._run_shell(node, f"kill -KILL $(cat /run/{program}.pid)")
+        self.wait_until(f"{program} has ended", lambda: self.read_runs() != runs)
+
+    def fail_starts(self, sid: str, node: str) -> None:
+        """Let the starts of a service, or of a group's first member, fail on a node."""
+        self._log(f"{node}: starts of {sid} fail")
+        service = self.world.services[sid]
+        service.start_fails_on.add(node)
+        (self.path / f"flags/start-fails.{service.programs[0]}.{node}").touch()
+
+    def fail_stops(self, sid: str, node: str) -> None:
+        """Let the stop action of an OCF service, or of a group's first member, fail on a node."""
+        service = self.world.services[sid]
+        service.stop_fails_on.add(node)
+        (self.path / f"flags/stop-fails.{service.programs[0]}.{node}").touch()
+
+    # ------------------------------------------------------------------------------------------------ observations
+
+    def read_runs(self) -> list[Run]:
+        """Return all runs so far, in the order of their starts."""
+        lines = (self.path / "runs").read_text().split("\n")[:-1]
+        return [
+            Run(program, node, is_locked(self.path / "locks" / run), was_alone=copy == "alone")
+            for run, program, node, copy in map(str.split, lines)
+        ]
+
+    def list_starts(self, program: str) -> list[str]:
+        """Return the node of each start."""
+        return [run.node for run in self.read_runs() if run.program == program]
+
+    def locate(self, sid: str) -> str:
+        """Return the node on which the service really runs; "" if it is down."""
+        return checker.locate(self.world.services[sid], self.read_runs()) or ""
+
+    def _read_status(self) -> dict[str, Any]:
+        """Return the status; empty if the store does not answer."""
+        status: dict[str, Any] = json.loads(finish(self.spawn("status --json"), None) or "{}")
+        return status if "services" in status else {}
+
+    def wait_for_warning(self, subject: str, *codes: str) -> None:
+        """Wait until `hacore status` shows one of these warnings."""
+
+        def is_shown() -> bool:
+            warnings = self._read_status().get("warning_details", [])
+            return any(warning["subject"] == subject and warning["code"] in codes for warning in warnings)
+
+        self.wait_until(f"{subject} has a warning of {codes}", is_shown)
+
+    # ---------------------------------------------------------------------------------------------------- verdicts
+
+    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
+        self._wait(lambda _: [] if condition() else [f"timed out waiting until {what}"])
+        self._log(what)
+
+    def settle(self, *, is_thorough: bool = True) -> None:
+        """Wait until Availability and Truth hold. Unless ``is_thorough``, only `hacore status` is asked.
+
+        Afterwards, faults and commands that are over are no longer a reason to stop a service.
+        """
+
+        def find_violations(runs: list[Run]) -> list[str]:
+            if violations := list(checker.check_availability(self.world, runs)):
+                return violations
+            status = self._read_status()
+            violations = self._check_status(runs, status)
+            if is_thorough and not violations:
+                violations = list(self._check_other_answers(runs, checker.parse_status(status)))
+            if self.read_runs() != runs:
+                violations.append("Calm: services keep starting or stopping")
+            return violations
+
+        self._settled_runs = self._wait(find_violations)
+        self._allowed_stops, self._fault_count = checker.find_allowed_stops(self.world), 0
+        self._log(f"settled: { ({sid: self.locate(sid) for sid in self.world.services}) }")
+        for node in NODES:
+            crash = re.search("Traceback|round_interrupted", log := self.machines.read_log(node))
+            assert not crash, f"a daemon on {node} has crashed: {log[crash.start() :][:3000]}"
+
+    def _check_status(self, runs: list[Run], status: dict[str, Any]) -> list[str]:
+        if not status:
+            return ["Availability: the store does not answer"]
+        if status["commands"] or (status["services"] and not status["master"]["active"]):
+            return ["Availability: no master is active, or commands stay queued"]
+        return list(checker.check_report(self.world, runs, checker.parse_status(status)))
+
+    def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
+        metrics, moved = self.spawn("metrics"), {}
+        answers = {sid: self.spawn(f"why waiting {sid}") for sid in self.world.services}
+        yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))
+        for sid, service in self.world.services.items():
+            yield from checker.check_why_waiting(service, runs, finish(answers[sid], None), status)
+            before, now = checker.locate(service, self._settled_runs), checker.locate(service, runs)
+            if before and now and before != now:
+                moved[sid] = now
+        if moved and self._fault_count <= 1:  # a second fault may end the master before it has recorded a move
+            yield from checker.check_history(moved, finish(self.spawn("history --limit 1000"), None))
+
+    def _note_reasons(self) -> None:
+        self._allowed_stops |= checker.find_allowed_stops(self.world)
+
+    def _wait(self, find_violations: Callable[[list[Run]], list[str]]) -> list[Run]:
+        """Return the runs once they have no violations, within LIMIT_S. Safety and Calm must hold meanwhile."""
+        self._note_reasons()
+        judged = {number for number, run in enumerate(self._settled_runs) if not run.is_alive}
+        until_s = time.monotonic() + LIMIT_S
+        while True:
+            began_s, runs = time.monotonic(), self.read_runs()
+            ended = [run for number, run in enumerate(runs) if not run.is_alive and number not in judged]
+            if fatal := [*checker.check_safety(runs), *checker.check_calm(self.world, ended, self._allowed_stops)]:
+                self._fail(fatal)
+            if not (violations := find_violations(runs)):
+                return runs
+            if began_s > until_s:
+                self._fail(violations)
+            time.sleep(min(0.2 + time.monotonic() - began_s, 2.0))  # commands must not take all CPU
+
+    def _fail(self, violations: list[str]) -> None:
+        print(*self.read_runs(), self.machines.format_timeline(), sep="\n")
+        print(self.run("status", code=None), self.run("history", code=None), sep="\n")
+        pytest.fail("\n".join(violations))
+
+
+def _define_rules(service: Service) -> Iterator[tuple[str, dict[str, Any]]]:
+    name, rule = service.sid.partition(":")[2], {"resources": [service.sid]}
+    if service.is_pinned or service.prefers_node:
+        yield f"{name}-node", {**rule, "type": "node-affinity", "nodes": {service.node: 1}, "strict": service.is_pinned}
+    if service.after:
+        yield f"{name}-order", {**rule, "type": "start-order", "after": [service.after], "strict": True}

@@ -1,0 +1,133 @@
+"""The machines of the black-box test. Each has its own host name, boot id, control group and state directory."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import subprocess
+import uuid
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from hacore.linux.control_group import ControlGroup, find_cgroup
+from hacore.linux.procfs import read_file
+from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.clusters.process_cluster import hacore_command
+from tests.support.needs import needs
+
+SCRIPTS = Path(__file__).parent
+
+needs_disks = needs("mkfs.ext4", "fsfreeze", "fallocate", "/dev/loop-control")
+
+
+class LabMachines(NamespaceCluster):
+    """Nodes that run boot.sh. The scripts find ``path`` in the variable LAB."""
+
+    def __init__(self, path: Path, node_count: int) -> None:
+        super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
+        self._path, self._cgroup, self._mounts = path, f"blackbox-{uuid.uuid4().hex}", ExitStack()
+        self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
+        for name in ("flags", "locks", "ocf/resource.d/lab"):
+            (path / name).mkdir(parents=True)
+        (path / "runs").touch()
+        shutil.copy(SCRIPTS / "service.sh", path)
+        shutil.copy(SCRIPTS / "agent.sh", path / "ocf/resource.d/lab/agent")
+        self._mount(self.directory / "etc", "-t", "tmpfs", "etcd")  # so that a busy disk causes no elections
+        for node in self.nodes:
+            self.home(node).mkdir(mode=0o700, parents=True)
+            self._configure(node)
+            self.connect_watchdog(node)
+
+    def create_cluster(self, timing: Mapping[str, float]) -> None:
+        """Power on all nodes, and create a cluster without services."""
+        self.settings = dict(timing)
+        self.bring_up()
+        self.wait_for("etcd to answer", self._try_create)
+        (self._path / "flags/created").touch()
+        for node in self.nodes:
+            self.wait_for_boot(node)
+
+    def close(self) -> None:
+        with self._mounts:
+            super().close()
+        if parent := find_cgroup("self"):
+            ControlGroup(parent / self._cgroup).remove()
+
+    def check_traces(self) -> None:
+        """Check nothing, because hacore does not judge itself here."""
+
+    def format_timeline(self) -> str:
+        """Return the end of each node's log."""
+        return "".join(f"\n--- {node}\n{self.read_log(node)[-3000:]}" for node in self.nodes)
+
+    def read_log(self, node: str) -> str:
+        return (super().home(node) / "console.log").read_text(errors="replace")
+
+    def _boot_command(self, node: str) -> list[str]:
+        commands = self._etcd_command(self.nodes.index(node), node), hacore_command(self.config_dir(node), "node")
+        boot = [str(SCRIPTS / "boot.sh"), node, self._cgroup, *map(shlex.join, commands)]
+        return [*self._environment, "unshare", "--uts", "--cgroup", *boot]
+
+    def _find_init(self, node: str) -> str:
+        """Return the pid of boot.sh; "" if the node is off."""
+        pid = self.host_status()[node]["pid"]
+        children = read_file(f"/proc/{pid}/task/{pid}/children") if pid else None
+        return (children or b"").decode().strip()
+
+    def wait_for_boot(self, node: str) -> None:
+        self.wait_for(f"{node} to boot", lambda: read_file(f"/proc/{self._find_init(node)}/root/run/hacore.pid"))
+
+    def spawn(self, node: str, *command: str) -> subprocess.Popen[str]:
+        """Start a command on a node."""
+        enter = [*self._environment, "nsenter", "--all", "--target", self._find_init(node)]
+        pipe = subprocess.PIPE
+        return subprocess.Popen([*enter, *command], stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True)
+
+    def connect_watchdog(self, node: str) -> None:
+        (self.home(node) / "watchdog.sock").symlink_to(super().home(node) / "watchdog.sock")
+
+    def remove_watchdog(self, node: str) -> None:
+        (self.home(node) / "watchdog.sock").unlink()
+
+    # ------------------------------------------------------------------------------------------------------- disks
+
+    def home(self, node: str) -> Path:
+        """Return the node's state directory. The files of the emulated hardware are elsewhere."""
+        return self._path / "state" / node
+
+    def add_disk(self, node: str) -> None:
+        """Give the state directory a file system of its own, before the first boot."""
+        image = self._path / f"{node}.img"
+        subprocess.run(["mkfs.ext4", "-q", "-m", "0", image, "320M"], check=True, capture_output=True)
+        self._mounts.callback(image.unlink)
+        self._mount(self.home(node), "-o", "loop", str(image))
+        self.connect_watchdog(node)
+
+    def _mount(self, point: Path, *arguments: str) -> None:
+        point.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["mount", *arguments, point], check=True)
+        self._mounts.callback(subprocess.run, ["umount", "--lazy", str(point)], check=True)
+        point.chmod(0o700)
+
+    def _get_disk(self, node: str) -> Path:
+        assert self.home(node).is_mount(), "this fault would hit the host's disk; call add_disk first"
+        return self.home(node)
+
+    @contextmanager
+    def freeze_disk(self, node: str) -> Iterator[None]:
+        """Let all writes hang. Another process thaws the disk when its input ends, so also if this one is killed."""
+        script = 'fsfreeze --freeze "$0" && echo frozen && read -r _; fsfreeze --unfreeze "$0"'
+        command = ["sh", "-c", f"trap '' PIPE TERM; {script}", str(self._get_disk(node))]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as guard:
+            assert guard.stdout
+            assert guard.stdout.readline()
+            yield
+
+    @contextmanager
+    def fill_disk(self, node: str) -> Iterator[None]:
+        filler = self._get_disk(node) / "filler"
+        done = subprocess.run(["fallocate", "--length", "1G", filler], capture_output=True, text=True, check=False)
+        assert "No space left" in done.stderr  # ext4 keeps what it has allocated until then
+        yield
+        filler.unlink()

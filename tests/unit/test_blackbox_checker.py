@@ -1,0 +1,169 @@
+"""Each verdict of the black-box test accepts what is right, and fails for what is wrong."""
+
+import ast
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.system.blackbox import checker
+from tests.system.blackbox.checker import Fault, Node, Report, Run, Service, World
+
+WEB, DB = "proc:web", "proc:db"
+RUNNING, ENDED = Run(WEB, "a"), Run(WEB, "a", is_alive=False)
+HEALTHY = Report("status", {"a": "online", "b": "online"}, {WEB: "a"}, {WEB}, set())
+OFF, DRAINED, FULL = Node({Fault.OFF}), Node(is_in_maintenance=True), Node({Fault.FULL_DISK})
+
+
+def make_world(a: Node | None = None, b: Node | None = None, node: str = "a", **web: Any) -> World:
+    """Return two nodes with one service. The service that it may start after is stopped."""
+    services = {WEB: Service(WEB, node, **web)}
+    if "after" in web:
+        services[DB] = Service(DB, "b", requested="stopped")
+    return World({"a": a or Node(), "b": b or Node()}, services)
+
+
+def test_checker_imports_only_the_standard_library() -> None:
+    nodes = list(ast.walk(ast.parse(Path(checker.__file__).read_text())))
+    modules = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
+    modules += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
+    assert {module.partition(".")[0] for module in modules} <= sys.stdlib_module_names
+
+
+def test_safety_fails_even_if_the_second_copy_has_ended() -> None:
+    assert not any(checker.check_safety([ENDED, Run(WEB, "b")]))
+    assert any(checker.check_safety([RUNNING, Run(WEB, "b", is_alive=False, was_alone=False)]))
+
+
+@pytest.mark.parametrize(
+    ("world", "run", "holds"),
+    [
+        (make_world(), RUNNING, True),
+        (make_world(), ENDED, False),
+        (make_world(members=(WEB, DB)), RUNNING, False),
+        (make_world(OFF), ENDED, False),
+        (make_world(OFF, is_pinned=True), ENDED, True),
+        (make_world(OFF, start_fails_on={"b"}), ENDED, True),
+        (make_world(OFF, DRAINED), ENDED, True),
+        (make_world(after=DB), ENDED, True),
+        (make_world(memory_percent=100), ENDED, False),
+        (make_world(memory_percent=101), ENDED, True),
+        (make_world(Node({Fault.FROZEN_DISK})), RUNNING, False),
+        (make_world(FULL), RUNNING, True),
+        (make_world(DRAINED), RUNNING, False),
+        (make_world(DRAINED, stop_fails_on={"a"}), RUNNING, True),
+        (make_world(DRAINED, stop_fails_on={"a"}), ENDED, False),
+        (make_world(Node({Fault.SHUTTING_DOWN})), ENDED, False),
+        (make_world(Node({Fault.SHUTTING_DOWN}), stop_fails_on={"a"}), ENDED, True),
+        (make_world(requested="stopped"), RUNNING, False),
+        (make_world(requested="stopped"), ENDED, True),
+        (replace(make_world(), is_shut_down=True), RUNNING, False),
+        (replace(make_world(), is_disarmed=True), ENDED, True),
+    ],
+)
+def test_availability(world: World, run: Run, holds: bool) -> None:
+    assert any(checker.check_availability(world, [run])) != holds
+
+
+@pytest.mark.parametrize(
+    ("world", "holds"),
+    [
+        (make_world(), False),
+        (make_world(OFF), True),
+        (make_world(b=OFF), False),
+        (make_world(FULL), False),
+        (make_world(requested="stopped"), True),
+        (make_world(DRAINED), True),
+        (make_world(DRAINED, OFF), False),
+        (make_world(DRAINED, is_pinned=True), False),
+        (make_world(prefers_node=True), False),
+        (make_world(node="b", prefers_node=True), True),
+        (make_world(node="b", prefers_node=True, after=DB), False),
+        (make_world(drained_from={"b"}), True),
+        (make_world(b=DRAINED, drained_from={"b"}), False),
+    ],
+)
+def test_calm_after_a_stop(world: World, holds: bool) -> None:
+    assert any(checker.check_calm(world, [ENDED], checker.find_allowed_stops(world))) != holds
+
+
+@pytest.mark.parametrize(
+    ("history", "holds"),
+    [
+        ("12:00 UTC  b  proc:web, proc:db moved from a to b: a was fenced", True),
+        ("12:00 UTC  b  proc:web moved from a to b", False),
+        ("12:00 UTC  b  proc:web2 moved from a to b: a was fenced", False),
+        ("proc:web moved from a to b: a was fenced\nproc:web moved from b to a: it prefers a", False),
+    ],
+)
+def test_history_has_the_reason(history: str, holds: bool) -> None:
+    assert any(checker.check_history({WEB: "b"}, history)) != holds
+
+
+@pytest.mark.parametrize(
+    ("run", "changes", "holds"),
+    [
+        (RUNNING, {}, True),
+        (ENDED, {}, False),
+        (ENDED, {"warnings": {("service_problem", WEB)}}, False),
+        (Run(WEB, "b"), {}, False),
+        (RUNNING, {"assigned": {}}, False),
+        (RUNNING, {"running": ()}, False),
+        (ENDED, {"running": ()}, False),
+        (ENDED, {"running": (), "warnings": {("service_problem", DB)}}, False),
+        (ENDED, {"running": (), "warnings": {("service_problem", WEB)}}, True),
+    ],
+)
+def test_truth_about_a_service(run: Run, changes: dict[str, Any], holds: bool) -> None:
+    assert any(checker.check_report(make_world(), [run], replace(HEALTHY, **changes))) != holds
+
+
+@pytest.mark.parametrize(
+    ("node", "state", "code", "holds"),
+    [
+        (Node(), "unknown", "", False),
+        (Node(), "online", "node_defective", False),
+        (Node(), "online", "disk_full", False),
+        (OFF, "unknown", "node_offline", True),
+        (OFF, "unknown", "", False),
+        (OFF, "maintenance", "node_offline", False),
+        (DRAINED, "maintenance", "", True),
+        (DRAINED, "online", "", False),
+        (FULL, "online", "disk_full", True),
+        (FULL, "online", "", False),
+        (Node({Fault.FROZEN_DISK}), "online", "node_defective", True),
+        (Node({Fault.FROZEN_DISK}), "online", "", False),
+        (Node({Fault.SHUTTING_DOWN}), "online", "node_shutting_down", True),
+        (Node({Fault.SHUTTING_DOWN}), "online", "", False),
+    ],
+)
+def test_truth_about_a_node(node: Node, state: str, code: str, holds: bool) -> None:
+    report = replace(HEALTHY, node_states={"a": state, "b": "online"}, warnings={(code, "a")} if code else set())
+    assert any(checker.check_report(make_world(node), [RUNNING], report)) != holds
+
+
+def test_only_metrics_with_the_value_one_count() -> None:
+    text = 'hacore_service_running{service="proc:web"} 1.0\nhacore_service_running{service="proc:db"} 0.0\n'
+    assert checker.parse_metrics(text).running == {WEB}
+
+
+@pytest.mark.parametrize(
+    ("run", "answer", "holds"),
+    [
+        (RUNNING, "proc:web waits for nothing: it runs on a.", True),
+        (RUNNING, "proc:web waits for nothing: it runs on b.", False),
+        (RUNNING, "proc:web waits: a is being fenced.", False),
+        (RUNNING, "", False),
+        (ENDED, "proc:web waits for nothing: it runs on a.", False),
+        (ENDED, "proc:web waits for nothing: it is stopped, as requested.", False),
+    ],
+)
+def test_truth_of_why_waiting(run: Run, answer: str, holds: bool) -> None:
+    assert any(checker.check_why_waiting(Service(WEB, "a"), [run], answer, HEALTHY)) != holds
+
+
+def test_truth_without_the_store() -> None:
+    assert not any(checker.check_status_without_store([RUNNING], "node  a  reachable  its services may be running"))
+    assert any(checker.check_status_without_store([RUNNING], "node  a  reachable  no guarded service runs"))
