@@ -403,6 +403,7 @@ WorkerRows == {
   <<"worker.sending.done", "sending", "success", "">>,
   <<"worker.sending.failed", "sending", "failed", "">>,
   <<"worker.repairing.up", "repairing", "success", "">>,
+  <<"worker.repairing.busy", "repairing", "busy", "">>,
   <<"worker.repairing.clean_up", "repairing", "cleaning", "STOP_SERVICE">>,
   <<"worker.cleaning.stuck", "cleaning", "unknown", "">>,
   <<"worker.cleaning.start", "cleaning", "starting", "START_SERVICE">>,

@@ -48,6 +48,12 @@ def no_earlier_results(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["HACORE_RESULTS_DIR"] = str(tmp_path_factory.getbasetemp() / "results" / uuid.uuid4().hex)
 
 
+@pytest.fixture(autouse=True, scope="session")
+def no_package_upgrades(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Hide this machine's dpkg, because an upgrade of their programs would make the services of tests wait."""
+    os.environ["DPKG_ADMINDIR"] = str(tmp_path_factory.mktemp("dpkg"))
+
+
 def pytest_collection_finish() -> None:
     """Freeze all imported objects: with long traces, garbage collection would take a third of the time."""
     gc.freeze()

@@ -40,7 +40,9 @@ def find_log_commands(
     if others := "|".join(re.escape(part) for part in outputs if not any(outputs[part])):
         advice = f"a local cluster has no journal; run `grep {sid} {directory}/nodes/*/console.log`"
         if own_node:
-            commands.append([*journal, "--unit=hacore", rf"--grep=\b({others})\b"])
+            search = [*journal, "--unit=hacore", rf"--grep=\b({others})\b"]
+            # journalctl finds the last matches only by searching backwards, and then prints the newest first.
+            commands.append(search if follow else ["sh", "-c", '"$@" --reverse | tac', "sh", *search])
         elif any(map(any, outputs.values())):
             warn(advice)
         else:

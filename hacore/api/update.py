@@ -33,7 +33,7 @@ from hacore.explain.operator_changes import commit_change
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
 from hacore.linux.own_process import command_of_process, own_command
-from hacore.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
+from hacore.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
@@ -154,7 +154,8 @@ class _NodeUpdate:
                 self._wait_until_down()
                 exit_code = self._run_while_frozen(command)
                 broken_types = self._restart_daemons(node_pid)
-            self._wait_until_restored(before, daemons)
+            # Without a command, the caller may be a package's script, for which dpkg waits.
+            self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
             if exit_code:
                 raise UpdateIncompleteError(
                     f"{self.node} is back to its previous state, but the command exited with {exit_code}"
@@ -255,24 +256,27 @@ class _NodeUpdate:
         if not has_released_lock(snapshot, self.node):
             raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
 
-    def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None]) -> None:
+    def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> None:
         give_up_s = now_s() + self.timeout_s
-        while difference := self._find_difference(before, daemons):
+        while difference := self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg):
             if now_s() >= give_up_s:
                 raise UpdateIncompleteError(f"{self.node} did not return to its previous state: {difference}")
             time.sleep(POLL_INTERVAL_S)
         self.report(f"{self.node} is back to its previous state")
 
-    def _find_difference(self, before: Snapshot, daemons: dict[str, int | None]) -> str:
+    def _find_difference(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> str:
         for daemon, pid in self._daemon_pids().items():
             if not pid:
                 return f"the daemon {daemon} is not running"
             if pid == daemons[daemon]:
                 return f"the daemon {daemon} has not restarted"
         try:
-            return first_difference(before, _read(self.store), self.node)
+            snapshot = _read(self.store)
         except StoreError as problem:
             return str(problem)
+        if awaits_dpkg and (wait := explain_upgrade_wait(snapshot, self.node)):
+            return wait
+        return first_difference(before, snapshot, self.node)
 
 
 def _run_command(command: Sequence[str]) -> int:

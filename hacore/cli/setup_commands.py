@@ -467,7 +467,7 @@ Exit codes: 0 the watchdog can be used; 1 it cannot, and one line gives the reas
 STATUS_HELP = """Show all watchdogs of this machine, and which one hacore uses, or would use.
 
 "auto" prefers a watchdog that `hacore watchdog test --reset` has seen to reset this machine, then hardware, then
-softdog. hacore loads no module: if there is no watchdog, this names those that would drive one here.
+softdog. If there is no watchdog, this names the modules that would drive one here.
 
 \b
 Examples:

@@ -140,6 +140,7 @@ class NodeDuties:
         if resource is None or record.state in _STATES_WITHOUT_JOB:
             return None
         is_watch = executed and record.state == "started"
+        busy = self.lrm_status.busy.get(sid)
         checks = dict(resource.member_health)
         if resource.health:
             checks[WHOLE] = resource.health
@@ -160,6 +161,7 @@ class NodeDuties:
             is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
             checks=checks,
+            follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
         )
 
     def is_too_early(self, record: ServiceRecord) -> bool:

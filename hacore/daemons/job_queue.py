@@ -364,7 +364,7 @@ class JobQueue:
         can_spawn = self.workers.count_other_jobs() < MAX_WORKERS
 
         def can_begin(job: Job) -> bool:
-            is_paused = self.retries.is_stop_paused(job.sid, job.request_id, now_s)
+            is_paused = self.retries.is_paused(job.sid, job.request_id, now_s, now_s, self.workers)
             return can_spawn and not is_paused and not self.workers.is_busy(job.sid)
 
         self.stops.select(duties, self.workers.running, can_begin)

@@ -174,7 +174,8 @@ class SecondCopies:
             reason = outcome.problem.reason if outcome.problem else ""
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
-            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason)
+            members = outcome.copied_members if is_new else last.members
+            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members)
             about = {"sid": outcome.sid, "to": state}
             if reason:
                 about["problem"] = reason

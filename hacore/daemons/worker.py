@@ -85,13 +85,14 @@ class Worker(StateMachine):
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
         sid, tries = self.job.sid, self.job.tries
+        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
         if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
             yield from ask(EmitEvent("start_failed", {"sid": sid}))
             if self.state == "retry":
                 yield from ask(EmitEvent("start_retried", {"sid": sid, "tries": tries + 1}))
             else:
                 yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
-        elif (last_state, self.state) == ("begin", "down") and self.job.is_exit_expected:
+        elif self.state == "down" and is_expected.get(last_state):
             return
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
@@ -107,6 +108,9 @@ class Worker(StateMachine):
     def _continues_start(self) -> bool:
         """Whether the group is broken only because its start has waited for a member, which is no exit."""
         return self.state == "begin" and self.observation.next_member != ""
+
+    def _is_upgrading(self) -> bool:
+        return self.observation.busy is not None and self.observation.busy.is_upgrade
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
@@ -130,7 +134,7 @@ class Worker(StateMachine):
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
         protocol.BUSY: lambda worker: worker.observation.busy is not None,
         protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
-        protocol.URGENT: lambda worker: worker.job.is_urgent,
+        protocol.URGENT: lambda worker: worker.job.is_urgent and not worker._is_upgrading(),
         protocol.RECOVERED: lambda worker: worker.job.is_recovered,
         protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
         protocol.PINNED: lambda worker: worker.job.target != "" and worker.observation.is_pinned,
@@ -162,7 +166,8 @@ class Worker(StateMachine):
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:
             self.failed_member = self.observation.failed_member
-            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
+            if self.started or not self.job.follows_upgrade:
+                yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
 
     @performs(protocol.ABORT_OPERATION)
     def _abort_operation(self) -> RequestGenerator[None]:

@@ -169,6 +169,8 @@ CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containme
 """The findings for the forecast of resets. No decision depends on them."""
 PREREQUISITES_REPORT: NodeReport[dict[str, str]] = NodeReport("prerequisites/", dict[str, str])
 """What the node lacks for a start, by service."""
+SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
+"""Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
 REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
@@ -185,6 +187,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     DISK_REPORT,
     CONTAINMENT_REPORT,
     PREREQUISITES_REPORT,
+    SOFTDOG_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
 )

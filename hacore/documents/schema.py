@@ -406,6 +406,10 @@ class LrmStatus(msgspec.Struct):
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
 
+    def is_paused(self, sid: str) -> bool:
+        """Whether the service is locked by an operation outside hacore, and does not run."""
+        return sid in self.busy and self.busy[sid].is_paused
+
 
 class CopyReport(msgspec.Struct, omit_defaults=True):
     """The last second copy of a service on a node, for operators. No decision depends on it."""
@@ -417,6 +421,8 @@ class CopyReport(msgspec.Struct, omit_defaults=True):
     count: int
     """How many copies of the service were found on the node so far."""
     problem: str = ""
+    members: tuple[str, ...] = ()
+    """Of a group: the members that were found."""
 
     @property
     def may_run(self) -> bool:

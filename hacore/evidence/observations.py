@@ -178,6 +178,30 @@ Observations: TypeAlias = Sequence[Evidence | Units]
 
 
 @dataclass(frozen=True, slots=True)
+class PackageActivity:
+    """The node's package manager, while it holds a lock or has just finished."""
+
+    unfinished: Collection[str] = ()
+    """The packages whose installation or removal it has begun, and not completed."""
+    dependencies: Collection[str] = ()
+    """The packages on which these depend directly."""
+    has_just_worked: bool = False
+    """Whether one of its runs has ended within the last seconds. Another one may follow."""
+    may_wait_for_hacore: bool = False
+    """Whether it removes hacore, or the machine shuts down. Its scripts may then wait until hacore has stopped."""
+
+
+@dataclass(frozen=True, slots=True)
+class Software:
+    """The files and units through which a package upgrade can affect a service."""
+
+    programs: tuple[str, ...]
+    """Their paths or names."""
+    unit_files: tuple[str, ...] = ()
+    units: Sequence[Unit] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class EtcdMemberHealth:
     """An etcd member with a vote."""
 

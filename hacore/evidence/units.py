@@ -146,6 +146,14 @@ def lacks_stop_request(unit: Unit) -> bool:
     return unit.state not in {*STOPPED_STATES, "deactivating"} and not unit.has_job
 
 
+def list_halted(units: Sequence[Unit]) -> list[Unit]:
+    """Return the needed units that are being stopped on request, or are inactive; none if any of them has failed."""
+    needed = _list_needed(units) if units else []
+    if any(unit.state == "failed" for unit in needed):
+        return []
+    return [unit for unit in needed if (unit.state, unit.has_job) in {("deactivating", True), ("inactive", False)}]
+
+
 def has_ended_stop_command(unit: Unit) -> bool:
     """Whether the stop is past ``ExecStop=``, so that a kill of the unit's processes no longer skips that command."""
     return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES

@@ -24,15 +24,17 @@ from hacore.evidence.observations import (
     Leftover,
     MainProcess,
     Observations,
+    PackageActivity,
     PendingStart,
     PendingWrites,
     Processes,
     Report,
+    Software,
     Units,
     Unknown,
     Unmonitored,
 )
-from hacore.evidence.units import interpret
+from hacore.evidence.units import interpret, list_halted
 
 
 def find_holder(node: str, owner: str, released_by: Collection[str], read_status: Callable[[str], str | None]) -> str:
@@ -239,3 +241,27 @@ def judge_group(parts: Sequence[Judgement]) -> GroupJudgement:
     expected = "running" if running else "stopped"
     position = next((number for number, state in enumerate(states) if state != expected), 0)
     return GroupJudgement(parts, position, running)
+
+
+def is_being_upgraded(
+    activity: PackageActivity,
+    software: Software,
+    find_packages: Callable[[tuple[str, ...]], frozenset[str]],
+    *,
+    was_started: bool,
+) -> bool:
+    """Whether the package manager is changing the service's software, or may have stopped the service.
+
+    A lock alone shows neither, because apt also holds it at its prompt. ``find_packages`` returns the owners of files.
+    """
+    if activity.may_wait_for_hacore:
+        return False
+    halted = list_halted(software.units) if was_started else []
+    if any(unit.has_job for unit in halted):  # hooks of apt, such as needrestart, restart units after dpkg has finished
+        return True
+    if not activity.unfinished:
+        return bool(halted) and activity.has_just_worked
+    if halted or not find_packages(software.programs).isdisjoint(activity.unfinished):
+        return True
+    # A package may control the unit of another one, as postgresql-15 does with that of postgresql-common.
+    return not find_packages(software.unit_files).isdisjoint({*activity.unfinished, *activity.dependencies})

@@ -133,7 +133,7 @@ class PartStatus(Struct, frozen=True):
     id: str
     exits: int
     state: str
-    """``running``, ``waiting`` for the health of an earlier part, ``stopped`` or ``unknown``."""
+    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopped`` or ``unknown``."""
     health: str | None
     """As for a service."""
     health_reason: str | None
@@ -208,6 +208,7 @@ class SecondCopy(Struct, frozen=True):
     state: str
     at_s: float
     count: int
+    members: tuple[str, ...] = ()
 
 
 class ReplicaStatus(Struct, frozen=True):
@@ -326,7 +327,7 @@ class ClusterView:
     @cached_property
     def second_copies(self) -> list[SecondCopy]:
         return [
-            SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count)
+            SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count, copy.members)
             for node in sorted(members_of(self.snapshot))
             for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()
         ]
@@ -410,6 +411,8 @@ class ClusterView:
             lrm = self._lrms[record.node]
             current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
             outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
+            if lrm.is_paused(sid):
+                outcome = None  # it dates from before the lock
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
             services[sid] = ServiceStatus(
@@ -513,6 +516,8 @@ def is_reported_running(snapshot: Snapshot, status: Status, sid: str, lrm: LrmSt
         return False
     if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
         return False
+    if lrm.is_paused(sid):
+        return False
     return lrm.results.get(record.request_id) == "success" and sid not in HANGS_REPORT.read(snapshot, record.node)
 
 
@@ -551,7 +556,8 @@ def _build_part(
         return PartStatus(part, exits, health.state, None, None)
     if health and record.state == "started":
         return PartStatus(part, exits, "running", health.state, health.reason or None)
-    runs = (record.state, outcome) == ("started", "success") or any(it.state == "stopped" for it in parts.values())
+    states = {it.state for it in parts.values()}
+    runs = "stopped" in states or (record.state == "started" and (outcome == "success" or "waiting" in states))
     return PartStatus(part, exits, "running" if runs else "unknown", None, None)
 
 

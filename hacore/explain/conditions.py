@@ -21,6 +21,7 @@ from hacore.documents.node_reports import (
     DISK_REPORT,
     HANGS_REPORT,
     PREREQUISITES_REPORT,
+    SOFTDOG_REPORT,
     describe_defects,
     describe_doubtful_start,
 )
@@ -137,6 +138,8 @@ class WarningCode(StrEnum):
     """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
     """A node check fails on the node, or cannot be run there."""
+    WATCHDOG_FALLBACK = auto(), Subject.NODE, Severity.WARNING
+    """The node's hardware watchdog [is missing](watchdog.md#a-node-without-a-watchdog), so it uses softdog."""
     LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
     """The node cannot renew its lock, and other nodes extend its lease."""
     LEASE_NOT_EXTENDED = auto(), Subject.NODE, Severity.WARNING
@@ -206,7 +209,7 @@ class WarningCode(StrEnum):
     WAITS_FOR_START_ORDER = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service waits for another service."""
     WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """A request waits for an operation outside hacore, such as a backup."""
+    """The service is down or a request waits, because of an operation such as a backup or a package upgrade."""
     SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service has a lock that no running operation holds, so it is left alone."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -445,6 +448,7 @@ def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Cond
     if node.state == "maintenance" or node.maintenance_requested:
         end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
+    yield from _check_watchdog(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
@@ -486,6 +490,13 @@ def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Conditi
     return Condition(WarningCode.NODE_FENCING, name, problem, remedy)
 
 
+def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
+    if view.nodes[name].member and SOFTDOG_REPORT.read(view.snapshot, name):
+        problem = f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs"
+        remedy = "see `hacore watchdog status` there; load the driver or name a device, then `systemctl reload hacore`"
+        yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
+
+
 def _check_leases(view: ClusterView) -> Iterator[Condition]:
     if not any(view.extenders.values()):
         return
@@ -523,7 +534,9 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     is_stopped = state == "stopped" and requested in {"stopped", "disabled"}
     if state is None or state == UNREADABLE or is_stopped:
         return
-    if state != "started" or requested != "started" or not service.running:
+    if state == requested == "started" and not service.running:
+        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} should run on {node}, but is not confirmed to run")
+    elif state != "started" or requested != "started":
         meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
         now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
         request = f"requested {requested}" if requested else "not configured"
@@ -630,7 +643,8 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
 def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
     busy, failure = service.busy, view.problems.get(sid)
-    is_request_open = service.outcome is None or service.restart == "requested"
+    is_kept_down = service.state == "started" and busy is not None and busy.is_paused
+    is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
     if elsewhere := _find_other_instance(sid, service.node, service.found):
         yield elsewhere
@@ -640,7 +654,9 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         problem = f"{left_alone}, because it has the lock '{busy.operation}'"
         yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
     elif busy and is_request_open:
-        yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, f"{left_alone} until its {busy.operation} has ended")
+        problem = f"{left_alone} until its {busy.operation} has ended"
+        remedy = "if dpkg hangs there, answer its question or end it" if busy.is_upgrade else ""
+        yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
     elif failure:
         remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
         remedy = "; ".join(filter(None, remedies))
@@ -743,7 +759,8 @@ def _check_node_reports(view: ClusterView) -> Iterator[Condition]:
 
 def _check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition]:
     sid, node, age_s = copy.service, copy.node, max(0.0, view.time_of_day_s - copy.at_s)
-    name = f"a second copy of {sid}"
+    subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
+    name = f"a second copy of {subject}"
     if copy.state == "stuck":
         reason = copy.problem or "the stop was interrupted"
         problem = f"{name} runs on {node} and CANNOT BE STOPPED: {reason}"

@@ -112,6 +112,12 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
         yield f"its state is {state}"
 
 
+def explain_upgrade_wait(snapshot: Snapshot, node: str) -> str:
+    """Return which service of the node is still left alone because of a package upgrade; "" if none is."""
+    waiting = (sid for sid, busy in lrm_of(snapshot, node).busy.items() if busy.is_upgrade)
+    return next((f"{sid} waits for the end of its package upgrade" for sid in waiting), "")
+
+
 def timing_key(node: str) -> str:
     """The key under which a node records the timing of its daemons."""
     return f"timing/{node}"

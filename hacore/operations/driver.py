@@ -17,7 +17,7 @@ from typing import ClassVar, NamedTuple, TypeGuard
 
 from hacore.documents.node_reports import ReplicaReport
 from hacore.errors import HacoreError
-from hacore.evidence.observations import Observations
+from hacore.evidence.observations import Observations, Software
 from hacore.protocol.requests import JSON, Busy, EmitEvent
 
 Config = Mapping[str, JSON]
@@ -312,6 +312,14 @@ class Migratable(ServiceDriver):
         Raises :class:`MoveFailedError` if that data cannot be moved.
         """
         return False
+
+
+class Packaged(ServiceDriver):
+    """The service may run software from the node's packages. It is left alone while these are upgraded."""
+
+    @abstractmethod
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return that software, whether or not the service runs. Called only while the package manager is active."""
 
 
 class Registered(ServiceDriver):

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 
-from hacore.evidence.observations import Observations
+from hacore.evidence.observations import Observations, PackageActivity
 from hacore.operations.driver import Config, Part, ServiceDriver
 from hacore.protocol.requests import EmitEvent, Job
 
@@ -83,6 +83,14 @@ class ServiceHost(ABC):
         ``server_ports`` is the result of :meth:`list_server_ports` before the stop.
         With ``is_urgent``, data that can be discarded gets no time to be delivered.
         """
+
+    @abstractmethod
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        """Return what the package manager is doing, on behalf of a service; None if it is not active."""
+
+    @abstractmethod
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        """Return the packages that have installed any of these files or programs."""
 
     @abstractmethod
     def require_current(self, parts: Iterable[Part]) -> None:

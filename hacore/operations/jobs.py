@@ -21,8 +21,9 @@ from hacore.operations.driver import (
     with_timeouts_of,
 )
 from hacore.operations.host import ServiceHost
-from hacore.operations.service import Service, require_end
+from hacore.operations.service import Service, is_upgrading, require_end
 from hacore.protocol.requests import (
+    PACKAGE_UPGRADE,
     WHOLE,
     AbortOperation,
     Busy,
@@ -51,6 +52,7 @@ class JobOperations:
         self._host, self._health, self._silent, self._job, self._sid = host, health, silent, job, job.sid
         self._has_stopped = False
         """Whether the last change by this worker was a stop that has verified the end of the service."""
+        self._is_end_expected = job.follows_upgrade
         self.main_pids: list[int] = []
         """The main processes as of the last probe."""
         self._processless: list[str] = []
@@ -69,7 +71,9 @@ class JobOperations:
             if found.state != "running":
                 with self._host.take_turn(job):
                     found = replace(found, busy=self._find_lock())
+        self._is_end_expected = False
         if found.busy:
+            found = replace(found, busy=replace(found.busy, is_paused=found.state != "running"))
             found = self._assess(job, job.config, found)
         return self._add_local_data(found) if job.target else found
 
@@ -88,6 +92,8 @@ class JobOperations:
             return replace(outcome, holder=self._open(self._job.config).find_holder(self._job.released_by))
 
     def _find_lock(self) -> Busy | None:
+        if is_upgrading(self._host, self._job):
+            return Busy(PACKAGE_UPGRADE)
         with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again
             return self._open(self._job.config).find_lock(self._job.released_by)
         return None
@@ -159,7 +165,8 @@ class JobOperations:
             was_tried = self._host.started.is_part_started(service.parts[found.position])
             if not was_tried and self._health.has_waited(job, service.part_ids, found.position):
                 return replace(observation, failed_member="", next_member=decisive.sid)
-        self._host.report_problem(self._sid, problem)
+        if not self._is_end_expected:
+            self._host.report_problem(self._sid, problem)
         return observation
 
     def _assess(self, job: Job, config: Config, found: Observation) -> Observation:

@@ -18,7 +18,16 @@ from dataclasses import replace
 from typing import TypeVar, cast
 
 from hacore.evidence.observations import Observations, PendingStart, Report, Unknown
-from hacore.evidence.verdicts import YES, Context, GroupJudgement, Judgement, judge, judge_end, judge_group
+from hacore.evidence.verdicts import (
+    YES,
+    Context,
+    GroupJudgement,
+    Judgement,
+    is_being_upgraded,
+    judge,
+    judge_end,
+    judge_group,
+)
 from hacore.operations.driver import (
     Adoptable,
     Config,
@@ -28,6 +37,7 @@ from hacore.operations.driver import (
     Lockable,
     Migratable,
     NotInstalledError,
+    Packaged,
     Part,
     Registered,
     SelfChecking,
@@ -359,10 +369,28 @@ class Service:
         return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in self.select(Inspectable))))
 
 
+def is_upgrading(host: ServiceHost, job: Job) -> bool:
+    """Whether a package upgrade is found to affect any part of the service, as it was started or is configured now."""
+    if (activity := host.observe_packages(job.sid)) is None:
+        return False
+    with suppress(ServiceError, OSError):  # an invalid configuration must not prevent a stop
+        recorded = host.started.read(job.sid)
+        for config in possible_configs(job.config, recorded):
+            service = Service(host, job.sid, config)
+            for driver, part in service.select(Packaged):
+                was_started = host.started.is_part_started(part) if service.is_group else recorded is not None
+                software = driver.observe_software(*part)
+                if is_being_upgraded(activity, software, host.find_packages, was_started=was_started):
+                    return True
+    return False
+
+
 def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
     """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
     recorded = None
     try:
+        if is_upgrading(host, job):
+            return "a package upgrade may start it again"
         recorded = host.started.read(job.sid)
         for config in possible_configs(job.config, recorded):
             containment = Service(host, job.sid, config).check_containment()
@@ -410,6 +438,8 @@ def is_kill_complete(host: ServiceHost, jobs: Sequence[Job], killed: Collection[
 
     ``operations`` are the observations of the commands and requests of its workers, which could still start a service.
     """
+    if any(is_upgrading(host, job) for job in jobs):  # it has begun after the choice between kill and reset
+        return False
     if writer := next((job.sid for job in jobs if job.shared_storage), None):
         try:
             require_end(writer, host.observe_storage(writer, is_urgent=True))

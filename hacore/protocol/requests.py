@@ -339,6 +339,8 @@ class Job:
     """Whether a live move has waited too long for the target's LRM."""
     is_safe_to_kill: bool = False
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
+    follows_upgrade: bool = False
+    """Whether the service was last found down during a package upgrade, so that its end is no failure."""
 
     @property
     def purpose(self) -> Purpose:
@@ -373,6 +375,10 @@ class Health:
     reason: str = ""
 
 
+PACKAGE_UPGRADE = "package upgrade"
+"""The operation of a service whose software the node's package manager is changing."""
+
+
 @dataclass(frozen=True, slots=True)
 class Busy:
     """A lock on a service by an operation outside hacore, such as a backup."""
@@ -385,6 +391,10 @@ class Busy:
     """How an operator can end such a lock."""
     is_paused: bool = False
     """Whether the operation has stopped or paused the service, although parts of it may exist."""
+
+    @property
+    def is_upgrade(self) -> bool:
+        return self.operation == PACKAGE_UPGRADE
 
 
 @dataclass(frozen=True, slots=True)
@@ -411,6 +421,8 @@ class Outcome:
     """Added by the host, by member or WHOLE: see :mod:`hacore.evidence.health`."""
     detection_s: float = field(default=0.0, compare=False)
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
+    copied_members: tuple[str, ...] = field(default=(), compare=False)
+    """Of a search for second copies: the members of the group that it has found."""
 
 
 EXIT_NOTICE = "may_have_ended"

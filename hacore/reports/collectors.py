@@ -21,6 +21,7 @@ from hacore.documents.node_reports import (
     DISK_REPORT,
     LOAD_REPORT,
     PREREQUISITES_REPORT,
+    SOFTDOG_REPORT,
     LoadReport,
     NodeReport,
     is_active,
@@ -29,6 +30,8 @@ from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.watchdogs import watchdog_info
+from hacore.drivers.watchdogs.watchdog_device import HARDWARE_MARK, is_hardware_missing
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import open_private
@@ -285,3 +288,20 @@ class PrerequisiteCollector(Collector[dict[str, str]]):
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:
     return {sid: resource.config for sid, resource in duties.resources.items()}
+
+
+class SoftdogCollector(Collector[bool]):
+    """Checks whether the node has fallen back to softdog. ``device`` is the configured watchdog."""
+
+    report = SOFTDOG_REPORT
+    interval_s = 60.0
+
+    def __init__(self, home: Path, device: str) -> None:
+        self._home, self._device = home, device
+
+    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
+        return bool(self._device)
+
+    def collect(self, _duties: NodeDuties) -> bool:
+        expects_hardware = self._device == "auto" and (self._home / HARDWARE_MARK).exists()
+        return expects_hardware and is_hardware_missing(watchdog_info.SYSTEM_ROOT)

@@ -11,9 +11,10 @@ from __future__ import annotations
 import json
 import os
 import socket
+import subprocess
 import sys
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
 
@@ -24,9 +25,11 @@ from hacore.config.directory import (
     require_readable_timing,
     store_path,
 )
-from hacore.config.machine import ConfigError, load_config, open_store, state_path
+from hacore.config.machine import ConfigError, WatchdogDevice, load_config, load_watchdog, open_store, state_path
 from hacore.config.store_backends import SqliteBackend
 from hacore.drivers.stores import Store, StoreError
+from hacore.drivers.watchdogs import watchdog_info
+from hacore.drivers.watchdogs.watchdog_device import HARDWARE_MARK, is_trusted
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
@@ -45,6 +48,7 @@ from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Transa
 from hacore.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 
 SYSFS = Path("/sys")
+MODPROBE_TIMEOUT_S = 10.0
 
 
 def identify_machine(directory: Path, node: str) -> MachineBoot:
@@ -119,6 +123,20 @@ class NodeStore:
         self._store.close()
 
 
+def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
+    """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
+    if configured.device != "auto":
+        return
+    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]
+    if not trusted:
+        with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
+            subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
+    is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
+    with suppress(OSError):  # a full disk must not prevent the start
+        if not (is_set_up_with_softdog or (home / HARDWARE_MARK).exists()):
+            (home / HARDWARE_MARK).touch(0o600)
+
+
 class JoiningSupervisor(NodeSupervisor):
     """Starts no daemons, but handles signals and the logs of services while it waits for the store.
 
@@ -148,6 +166,7 @@ class JoiningSupervisor(NodeSupervisor):
                     self._end_cluster_shutdown()
                 self.environment[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
                 self.environment[INSTANCE_VARIABLE] = registration.machine.instance
+                provide_watchdog(load_watchdog(self.directory), self.home)
                 self._execute(lock, "--joined", str(lock.fd), str(self.home))
             problem = f"checking that no other machine is running as {self.node}"
         except (StoreError, ConfigError, TimingError) as error:

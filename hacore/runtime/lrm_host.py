@@ -33,7 +33,14 @@ from hacore.protocol.requests import (
     StopCopy,
     run_requests,
 )
-from hacore.reports.collectors import Collector, DiskCollector, LoadCollector, PrerequisiteCollector, ReportPublisher
+from hacore.reports.collectors import (
+    Collector,
+    DiskCollector,
+    LoadCollector,
+    PrerequisiteCollector,
+    ReportPublisher,
+    SoftdogCollector,
+)
 from hacore.reports.monitoring import CheckRunner
 from hacore.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.runtime.lease_messages import LeaseClient
@@ -72,6 +79,7 @@ class LrmHost(DaemonHost[Lrm]):
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
             PrerequisiteCollector(home),
+            SoftdogCollector(home, self.config.watchdog.device),
         ]
         self.publishers = [ReportPublisher(collector, self.connect, self.warn) for collector in collectors]
         self.handlers |= self.peers.handlers

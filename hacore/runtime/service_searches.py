@@ -84,7 +84,9 @@ class CopyFinder(CopySearch):
         """Start an operation that returns the code of its outcome, in a thread that a worker or a kill can cancel."""
 
         def work() -> Outcome:
-            return Outcome(job.request_id, job.sid, operate())
+            code = operate()
+            members = tuple(sorted(self._found[job.sid] - {job.sid}))
+            return Outcome(job.request_id, job.sid, code, copied_members=members)
 
         def fail(error: BaseException) -> Outcome:
             problem = None if isinstance(error, CancelledError) else make_problem(error)

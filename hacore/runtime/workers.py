@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
@@ -30,6 +30,7 @@ from hacore.protocol.requests import (
     CollectOutcomes,
     EmitEvent,
     Handlers,
+    Health,
     Job,
     Migrate,
     Outcome,
@@ -50,6 +51,8 @@ from hacore.trace.recorder import Trace
 
 MAX_SILENCE_S = 60.0
 """For how long a worker may neither wait for a command nor pause, in addition to the timeouts of its service."""
+SLOW_START_S = 2.0
+"""The progress of a group is published only if the start of a member takes this long, because that costs a write."""
 
 
 class Workers(LocalHost):
@@ -81,6 +84,8 @@ class Workers(LocalHost):
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
+        self._member_events: dict[str, tuple[EmitEvent, float]] = {}
+        """By group: the last event of a member, and its time, until that is reported or the worker ends."""
         self._threads: dict[OperationThread, Job] = {}
         self.copy_threads: dict[str, OperationThread] = {}
         """By service: the last search for a second copy, or its stop, unless a worker has followed."""
@@ -138,7 +143,20 @@ class Workers(LocalHost):
         return tuple(self._outcomes.copy())
 
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
-        return drain(self._outcomes)
+        return *self._report_progress(), *drain(self._outcomes)  # the outcome of a job must come last
+
+    def _report_progress(self) -> Iterator[Outcome]:
+        """Yield the members for which slow starts still wait. While a start is undone, all states are unknown."""
+        for job in self.list_jobs():
+            event, at_s = self._member_events.get(job.sid, (None, 0.0))
+            if event is None or job.state != "started" or self.read_clock_s() - at_s < SLOW_START_S:
+                continue
+            self._member_events.pop(job.sid, None)
+            health = {}
+            if event.event == "member_starting":
+                members = [part.sid for part in self.list_parts(job.sid, job.config)]
+                health = dict.fromkeys(members[members.index(event.fields["member"]) :], Health("waiting"))
+            yield Outcome("", job.sid, EXIT_NOTICE, health=health)
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
@@ -146,6 +164,7 @@ class Workers(LocalHost):
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
+        self._member_events.pop(job.sid, None)
         operations = JobOperations(self, self._health, self._silent, job)
         detection_s = 0.0
         try:
@@ -162,6 +181,7 @@ class Workers(LocalHost):
                 self._exits.watch(job.sid, operations.main_pids)
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
+        self._member_events.pop(job.sid, None)
         outcome = replace(outcome, problem=self._problems.pop(job.sid, None))
         outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
         self._wake()
@@ -214,5 +234,7 @@ class Workers(LocalHost):
         self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
     def emit(self, event: EmitEvent) -> None:
+        if event.event in {"member_starting", "member_stopping"}:
+            self._member_events[event.fields["sid"]] = event, self.read_clock_s()
         self.trace.write_request(event, None)
         self._emit(event)

@@ -422,7 +422,7 @@ DEFAULT_CONFIGS = (
             *(
                 row.id
                 for row in worker_table.WORKER.rows
-                if row.state in {"repairing", "cleaning", "undoing"} and row.target != "sending"
+                if row.state in {"repairing", "cleaning", "undoing"} and row.target not in {"sending", "busy"}
             ),
         ),
     ),
@@ -434,6 +434,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=(
             "worker.begin.pinned",
+            "worker.repairing.busy",
             *(row.id for row in worker_table.WORKER.rows if row.state == "sending" or row.target == "sending"),
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),

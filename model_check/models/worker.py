@@ -30,6 +30,10 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
     def has_data(c: Context, n: Expr, s: Expr) -> ThreeValued:
         return unknown_if(may_be_locked & c.worker_job[n, s].isin(*MOVE_JOBS))
 
+    def is_urgent(c: Context, n: Expr, s: Expr) -> ThreeValued:
+        halts = c.worker_job[n, s] == "halt"
+        return ThreeValued(halts, halts & ~may_be_locked)  # any lock may be a package upgrade
+
     def running(c: Context, n: Expr, s: Expr) -> ThreeValued:
         # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
         return ThreeValued(c.runs[n, s] | (may_break & (c.worker_job[n, s] != "migrate")), c.runs[n, s])
@@ -58,7 +62,7 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.REPAIRABLE: lambda c, n, s: unknown_if(may_break & c.runs[n, s]),
             protocol.BUSY: lambda c, n, s: unknown_if(may_be_locked),
             protocol.OPERATION_RUNS: lambda c, n, s: unknown_if(may_be_locked),
-            protocol.URGENT: kind("halt"),
+            protocol.URGENT: is_urgent,
             protocol.RECOVERED: kind("start"),
             protocol.DATA_TO_SEND: has_data,
             protocol.PINNED: has_data,

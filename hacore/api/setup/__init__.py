@@ -31,6 +31,7 @@ from hacore.explain.findings import Finding, FindingCode
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_file
 from hacore.protocol.requests import Snapshot
+from hacore.runtime.lease_messages import listener_key
 
 MODULE_FILE = Path("/etc/systemd/system/hacore.service.d/watchdog.conf")
 MODULE_SETTINGS = """\
@@ -266,7 +267,7 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
         raise RefusedError(f"{'. '.join(failures)}. Then repeat this command")
     report("starting hacore")
     start_unit("hacore")
-    if not wait_until(lambda: _is_online(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
+    if not wait_until(lambda: has_joined(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
     return summarise(directory, etcd_members)
 
@@ -280,8 +281,9 @@ def summarise(directory: Path, etcd_members: list[str]) -> Setup:
     return Setup(config.node or None, sorted(etcd_members), warnings)
 
 
-def _is_online(directory: Path, node: str) -> bool:
+def has_joined(directory: Path, node: str) -> bool:
+    """Whether the node is online, and its CRM has published the addresses that the doctor checks."""
     with suppress(StoreError), connect_store(directory) as store:
         snapshot = read(store)
-        return ClusterView(snapshot, time_of_day_s()).is_online(node)
+        return ClusterView(snapshot, time_of_day_s()).is_online(node) and snapshot[listener_key(node)].revision > 0
     return False

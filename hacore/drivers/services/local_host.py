@@ -1,21 +1,26 @@
-"""This machine as the host of operations on services."""
+"""This machine as the host of operations on services: its start records, and its package manager."""
 
 from __future__ import annotations
 
+import os
+import re
+import shutil
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from urllib.parse import unquote
 
 import msgspec
 
-from hacore.drivers.services import registry
+from hacore.drivers.services import registry, systemctl
 from hacore.drivers.services.execution import pause
 from hacore.drivers.services.pending_writes import observe_storage
 from hacore.drivers.services.service_processes import service_file
-from hacore.evidence.observations import Observations, PendingWrites
-from hacore.linux.clock import boot_id, now_s
+from hacore.evidence.observations import Observations, PackageActivity, PendingWrites
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
 from hacore.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
 from hacore.operations.host import ServiceHost, StartRecords
@@ -108,6 +113,84 @@ class StartedConfigs(StartRecords):
         return service_file(self.home, part.sid, ".member")
 
 
+DPKG_PAUSE_S = 5.0
+"""For how long after a run of dpkg another one is expected. A run may also be over before a probe sees its stop."""
+_FINISHED_STATES = (" installed", " not-installed", " config-files")
+_REMOVAL_STATES = ("deinstall ok half-configured", "purge ok half-configured")
+
+
+def _locate_dpkg() -> Path:
+    """Return the directory of dpkg's database, as dpkg itself chooses it."""
+    return Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"))
+
+
+def _observe_dpkg(sid: str) -> PackageActivity | None:
+    """Read dpkg's database without taking its locks, which would make apt fail. Raises OSError."""
+    database = _locate_dpkg()
+    # apt keeps the first lock between its runs of dpkg. Without a lock, nothing will finish an unfinished package.
+    has_lock = is_locked(database / "lock-frontend", 0) or is_locked(database / "lock", 0)
+    unfinished = _list_unfinished(database) if has_lock else []
+    has_just_worked = abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
+    if not (has_lock or has_just_worked):
+        return None
+    relations = ",".join(entry.get(field, "") for entry in unfinished for field in ("Depends", "Pre-Depends"))
+    removes_hacore = any(entry["Package"] == "hacore" and entry["Status"] in _REMOVAL_STATES for entry in unfinished)
+    return PackageActivity(
+        unfinished={entry["Package"] for entry in unfinished},
+        dependencies={*re.findall(r"(?:^|[,|]) *([\w.+-]+)", relations)},
+        has_just_worked=has_just_worked,
+        may_wait_for_hacore=removes_hacore or (bool(unfinished) and _is_machine_stopping(sid)),
+    )
+
+
+def _list_unfinished(database: Path) -> list[dict[str, str]]:
+    """Return the entries in the journal of the current run, and those that earlier runs have left unfinished."""
+    entries = []
+    for path in database.glob("updates/[0-9]*"):
+        with suppress(FileNotFoundError):  # dpkg has merged it into the status, which is therefore read last
+            entries += _read_entries(path)
+    return [*entries, *_read_unfinished(database, _identify_status(database))]
+
+
+def _identify_status(database: Path) -> tuple[int, int]:
+    """Return a key for caches, which changes whenever dpkg replaces its status file."""
+    about = (database / "status").stat()
+    return about.st_ino, about.st_mtime_ns
+
+
+@lru_cache(maxsize=1)
+def _read_unfinished(database: Path, _version: tuple[int, int]) -> list[dict[str, str]]:
+    return [entry for entry in _read_entries(database / "status") if not entry["Status"].endswith(_FINISHED_STATES)]
+
+
+def _read_entries(path: Path) -> list[dict[str, str]]:
+    stanzas = path.read_text(errors="replace").split("\n\n")
+    entries = (dict(re.findall(r"^([\w-]+): (.*)", stanza, re.MULTILINE)) for stanza in stanzas)
+    return [entry for entry in entries if entry.keys() >= {"Package", "Status"}]
+
+
+@lru_cache(maxsize=1024)
+def _find_owners(database: Path, _version: tuple[int, int], files: tuple[str, ...]) -> frozenset[str]:
+    """Return the packages that list any of the files, with or without /usr, or the target of its link."""
+    paths = {shutil.which(file) or file for file in files}
+    paths = {path for path in paths if path.startswith("/") and not Path(path).is_dir()}  # packages share directories
+    paths |= {os.path.realpath(path) for path in paths}
+    lines = [os.fsencode(f"\n{prefix}{path.removeprefix('/usr')}\n") for path in paths for prefix in ("", "/usr")]
+    owners = set()
+    for listing in database.glob("info/*.list"):
+        with suppress(FileNotFoundError):
+            content = listing.read_bytes()
+            if any(line in content for line in lines):
+                owners.add(listing.stem.partition(":")[0])
+    return frozenset(owners)
+
+
+def _is_machine_stopping(sid: str) -> bool:
+    with suppress(ServiceError):
+        return systemctl.call(sid, "show", "--property=SystemState", "--value").strip() == "stopping"
+    return False
+
+
 class LocalHost(ServiceHost):
     """The node ``node``, whose files are below ``home``. It has no log and no store; an LRM adds both."""
 
@@ -133,6 +216,15 @@ class LocalHost(ServiceHost):
 
     def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
         return observe_storage(sid, server_ports, is_urgent=is_urgent) or [PendingWrites("")]
+
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        with suppress(OSError):  # the machine has no dpkg, or this user may not open its locks
+            return _observe_dpkg(sid)
+        return None
+
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        database = _locate_dpkg()
+        return _find_owners(database, _identify_status(database), files)
 
     def require_current(self, parts: Iterable[Part]) -> None:
         """Check nothing, because only the store shows which replica is current."""

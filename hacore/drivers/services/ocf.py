@@ -36,7 +36,7 @@ from hacore.drivers.services.execution.helper_process import HelperTimeoutError,
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses, service_file
 from hacore.drivers.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
-from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Unknown
+from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Software, Unknown
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
@@ -46,6 +46,7 @@ from hacore.operations.driver import (
     Containment,
     Inspectable,
     NotInstalledError,
+    Packaged,
     ServiceError,
     Starters,
     StartRefusedError,
@@ -205,7 +206,7 @@ class OcfSettings(TypeSettings, frozen=True):
     validate: Flag = True
 
 
-class OcfDriver(Inspectable):
+class OcfDriver(Inspectable, Packaged):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
@@ -255,6 +256,12 @@ class OcfDriver(Inspectable):
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         return ServiceProcesses(self.home, sid).cgroup.path
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the agent, the program with the agent's name, and the files that its parameters name."""
+        agent = _agent_path(sid, config)
+        values = map(str, _check_parameters(sid, config).values())
+        return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""

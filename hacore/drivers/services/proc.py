@@ -40,7 +40,7 @@ from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import AbsolutePath, Environment, TypeSettings, read_text
-from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes
+from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
 from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
@@ -49,6 +49,7 @@ from hacore.operations.driver import (
     Config,
     Containment,
     Inspectable,
+    Packaged,
     ServiceError,
     Starters,
     as_service_error,
@@ -96,7 +97,7 @@ class ProcSettings(TypeSettings, frozen=True):
         return word[1] if word else ""
 
 
-class ProcessDriver(Inspectable):
+class ProcessDriver(Inspectable, Packaged):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
 
@@ -133,6 +134,12 @@ class ProcessDriver(Inspectable):
 
     def find_control_group(self, sid: str, config: Config) -> Path | None:
         return ServiceProcesses(self.home, sid).cgroup.path
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the program with which the command begins."""
+        command = ProcSettings.parse(sid, config).command
+        words = command.strip().removeprefix("exec ").split() if isinstance(command, str) else command
+        return Software(tuple(words[:1]))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""

@@ -29,7 +29,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.drivers.watchdogs.watchdog_info import SOFTDOG_IDENTITY, SOFTDOG_WARNING, WatchdogInfo, describe, driver_of
+from hacore.drivers.watchdogs.watchdog_info import (
+    SOFTDOG_IDENTITY,
+    SOFTDOG_WARNING,
+    WatchdogInfo,
+    describe,
+    driver_of,
+    find_watchdogs,
+)
 
 _READ, _WRITE = 2, 1
 
@@ -332,6 +339,19 @@ def choose_default(watchdogs: list[WatchdogInfo]) -> WatchdogInfo | None:
         return not is_trusted(watchdog), watchdog.reset_test is None, watchdog.is_softdog
 
     return min(watchdogs, key=rank, default=None)
+
+
+HARDWARE_MARK = "expects-hardware-watchdog"
+"""The file in a node's state directory that distinguishes a fallback to softdog from a machine that was set up so."""
+
+
+def is_hardware_missing(root: Path) -> bool:
+    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened."""
+    trusted = [*filter(is_trusted, find_watchdogs(root))]
+    softdog = next((watchdog for watchdog in trusted if watchdog.is_softdog), None)
+    if softdog is None:
+        return False
+    return len(trusted) == 1 or (bool(softdog.active) and choose_default(trusted) != softdog)
 
 
 def open_trusted(path: Path, timeout_s: float) -> LinuxWatchdog:

@@ -81,6 +81,8 @@ class Services:
     """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
     abandoned: set[str] = field(default_factory=set)
     """Locked services whose operation has ended. They can be stopped."""
+    upgrades: set[tuple[str, str]] = field(default_factory=set)
+    """The nodes and services whose package is being upgraded."""
     with_local_data: set[str] = field(default_factory=set)
     """Services whose data must be moved with them."""
     pinned: set[str] = field(default_factory=set)
@@ -178,6 +180,7 @@ class Services:
         for sid in self.running[node].copy():
             self._set_running_parts(node, sid, ())
         self.started[node].clear()
+        self.upgrades -= {upgrade for upgrade in self.upgrades if upgrade[0] == node}
         self.started_parts[node].clear()
         self.empty_wrappers[node].clear()
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose

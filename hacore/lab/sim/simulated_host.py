@@ -23,9 +23,11 @@ from hacore.evidence.observations import (
     Leftover,
     MainProcess,
     Observations,
+    PackageActivity,
     PendingWrites,
     Processes,
     Report,
+    Software,
     Unit,
     UnitLinks,
     Units,
@@ -44,6 +46,7 @@ from hacore.operations.driver import (
     Lockable,
     Migratable,
     MoveFailedError,
+    Packaged,
     Part,
     Registered,
     ServiceDriver,
@@ -284,7 +287,7 @@ def _report_remains(remains: Iterable[SideEffect]) -> Observations:
     return (*_HAS_ENDED, *(Leftover(f"it has left {found}") for found in sorted(remains)))
 
 
-class SimulatedDriver(Lockable, Migratable):
+class SimulatedDriver(Lockable, Migratable, Packaged):
     """The driver of all types."""
 
     def __init__(self, sim: SimulatorCore, node: Node) -> None:
@@ -358,6 +361,9 @@ class SimulatedDriver(Lockable, Migratable):
 
     def kill(self, sid: str, config: Config) -> Observations:
         return (*self.stop(sid, config, None), *self.observe(sid, config))
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        return Software((_find_service(sid, config),))
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         return self._services.find_lock(_find_service(sid, config)) if self._sim.finds_locks else None
@@ -473,6 +479,14 @@ class SimulatedHost(ServiceHost):
         is_held = sid in self._node.pending_writes and not is_urgent
         barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
         return find_pending_writes(barriers) or [PendingWrites("")]
+
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        unfinished = [package for node, package in self._sim.services.upgrades if node == self._node.name]
+        return PackageActivity(unfinished) if unfinished else None
+
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        """Return the same names, because each service has one program and one package, both named after it."""
+        return frozenset(files)
 
     def require_current(self, parts: Iterable[Part]) -> None:
         for part in parts:

@@ -19,7 +19,8 @@ fails, the service stays on the node, and the LRM's next check tries again.
 
 A service is *busy* while something outside hacore has locked it, such as a backup, which may stop it and start it
 again. The outcome ``busy`` is no answer: the LRM does not publish it, and executes the request again later. So the
-master knows no such state, and the service stays guarded.
+master knows no such state, and the service stays guarded. An upgrade of its package is such a lock, too, but
+is never aborted: that would leave the package broken.
 """
 
 ASSIGNED_HERE = Fact("ASSIGNED_HERE", FactSource.LOCAL, "The resources document places the service on this node.")
@@ -64,7 +65,11 @@ REPAIRABLE = Fact(
 )
 BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")
-URGENT = Fact("URGENT", FactSource.LOCAL, "The service must be stopped or moved for a shutdown of node or cluster.")
+URGENT = Fact(
+    "URGENT",
+    FactSource.LOCAL,
+    "A shutdown of node or cluster needs the stop or move, and the last probe found no package upgrade.",
+)
 RECOVERED = Fact(
     "RECOVERED",
     FactSource.LOCAL,
@@ -230,6 +235,7 @@ WORKER = Table(
         Row("worker.sending.done", "sending", MOVE_DONE & ~RUNNING, "success"),
         Row("worker.sending.failed", "sending", ALWAYS, "failed", why="the service stays where its data is"),
         Row("worker.repairing.up", "repairing", RUNNING & ~BROKEN, "success"),
+        Row("worker.repairing.busy", "repairing", OPERATION_RUNS, "busy", why="it was locked just now"),
         Row("worker.repairing.clean_up", "repairing", ALWAYS, "cleaning", do=(STOP_SERVICE,)),
         Row(
             "worker.cleaning.stuck",

@@ -10,6 +10,7 @@ from hacore.api.status_reader import ClusterStatus, build_status
 from hacore.documents.schema import SETTINGS
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import WarningCode
+from hacore.lab.sim.cluster_state import list_parts
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import ClusterControls
@@ -178,3 +179,50 @@ def test_service_runs_where_its_data_is(node: str, *, moves: bool) -> None:
 def test_locks_among_other_faults(seed: int) -> None:
     kinds = ("crash", "power", "cut", "relocate", "migrate", "request", "kill", "update", "shutdown", "maintenance")
     FaultRun(seed, fault_kinds=("lock", "lock", "lock", *kinds)).run()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_package_upgrades_among_other_faults(seed: int) -> None:
+    kinds = ("crash", "power", "cut", "relocate", "request", "kill", "update", "shutdown", "maintenance")
+    FaultRun(seed, fault_kinds=("upgrade", "upgrade", "upgrade", *kinds)).run()
+
+
+def begin_upgrade(sid: str) -> GuestCluster:
+    cluster = GuestCluster(sid)
+    cluster.sim.services.upgrades.add(("n1", sid))
+    cluster.sim.services.stop("n1", sid, list_parts(sid)[-1])
+    return cluster
+
+
+@pytest.mark.parametrize("sid", ["ct:1", "group:1"])
+def test_service_is_shown_as_down_during_its_upgrade_and_then_started_without_a_failure(sid: str) -> None:
+    cluster = begin_upgrade(sid)
+    cluster.assert_never(30, lambda: bool(cluster.effects))
+    service = cluster.read_status().services[sid]
+    assert (service.running, cluster.list_codes()) == (False, [WarningCode.WAITS_FOR_OPERATION])
+    assert "running" not in [member.state for member in service.members[-1:]]
+    cluster.sim.services.upgrades.clear()
+    cluster.wait_until(60, lambda: cluster.read_status().services[sid].running)
+    assert len(cluster.sim.services.running_parts("n1", sid)) == len(list_parts(sid))
+    assert (cluster.read_status().services[sid].exits, cluster.list_codes()) == (0, [])
+
+
+def test_shutdown_waits_for_an_upgrade_without_aborting_it() -> None:
+    cluster = begin_upgrade("ct:1")
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.assert_never(30, lambda: bool(cluster.effects))
+    assert cluster.probes <= 30 / cluster.sim.timing.monitor_s + 3
+    cluster.sim.services.upgrades.clear()
+    cluster.wait_for_nodes(["n2"], ["n3"])
+
+
+@pytest.mark.parametrize(("package", "is_reset"), [("ct:1", True), ("unrelated", False)])
+def test_isolated_node_is_reset_if_an_upgrade_could_start_its_service_again(package: str, is_reset: bool) -> None:
+    cluster = GuestCluster("ct:1")
+    node = cluster.sim.nodes["n1"]
+    boot = node.boot_number
+    cluster.sim.services.upgrades.add(("n1", package))
+    cluster.sim.cut("n1")
+    cluster.wait_for_nodes(["n2"], ["n3"])
+    assert (not node.powered or node.boot_number != boot) == is_reset

@@ -57,6 +57,7 @@ def run_each_operation() -> None:
     operator.give_command("migrate vm:2 n3")
     settle()
     services.hidden.add("ct:4")
+    services.upgrades.add(("n1", "unrelated"))
     operator.give_command("relocate group:1 n2")
     operator.change_service("vm:2", "lock", "backup")
     services.on_shared_storage.add("guest:3")

@@ -17,7 +17,7 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The Debian package of this checkout, built in a copy of it."""
     copy = tmp_path_factory.mktemp("package") / "checkout"
     shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
-    subprocess.run(["make", "deb"], cwd=copy, check=True)
+    subprocess.run(["env", "--unset=DPKG_ADMINDIR", "make", "deb"], cwd=copy, check=True)
     (built,) = copy.glob("dist/*.deb")
     return built
 

@@ -13,7 +13,7 @@ from hacore.drivers.services import Config, join_config, split_config
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_cgroups
 from hacore.operations import jobs
-from hacore.protocol.requests import CollectOutcomes, FindServices, Job, KillServices, Outcome, Spawn
+from hacore.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.runtime import workers
 from hacore.runtime.service_killer import ServiceKiller
 from hacore.runtime.service_searches import ServiceFinder
@@ -283,3 +283,15 @@ def test_validate_all_and_check_level(node: Node) -> None:
     assert "start" not in node.calls()
     assert node.run("started", make_group("db", validate=False, check_level=20)).code == "success"
     assert (node.home / "level").read_text() == "20\n"
+
+
+def test_slow_start_reports_the_members_that_it_waits_for(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workers, "SLOW_START_S", 0.0)
+    node.write("hang-start-disk", "")
+    node.spawn("started")
+    wait_until(lambda: "start disk" in node.calls())
+    notices = node.workers.collect_outcomes(CollectOutcomes())
+    (node.home / "hang-start-disk").unlink()
+    wait_until(lambda: bool(node.workers.peek_outcomes()))
+    assert [it.health for it in notices] == [dict.fromkeys(("ocf:disk", "ocf:db"), Health("waiting"))]
+    assert [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())] == [("success", {})]

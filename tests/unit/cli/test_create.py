@@ -8,9 +8,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from hacore.api.setup import has_joined
 from hacore.cli import main
 from hacore.config.directory import read_members, read_settings
 from hacore.config.machine import CONFIG_NAME
+from hacore.linux.clock import time_of_day_s
+from tests.unit.cli.fake_cluster import FakeCluster
 
 
 def run_hacore(directory: Path, *words: str) -> Result:
@@ -98,3 +101,10 @@ def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     system.mkdir()
     assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
     assert "hacore-cluster" in runner.invoke(main, ["local", "power", "alpha", "off"]).stderr
+
+
+def test_set_up_waits_for_the_addresses_of_the_node(cluster: FakeCluster) -> None:
+    cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
+    assert not has_joined(cluster.directory, "node1")
+    cluster.put("peers/node/node1", {"addresses": ["127.0.0.1"], "port": 9651})
+    assert has_joined(cluster.directory, "node1")

@@ -12,10 +12,14 @@ import pytest
 from hacore.config.directory import create, timing_of
 from hacore.config.machine import CONFIG_NAME, Config, ConfigError, WatchdogDevice, load_config, open_store, state_path
 from hacore.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
+from hacore.daemons.assignments import NodeDuties
 from hacore.documents.schema import Settings
 from hacore.drivers.stores import StoreError
 from hacore.drivers.watchdogs import watchdog_info
+from hacore.drivers.watchdogs.watchdog_info import SOFTDOG_IDENTITY
 from hacore.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
+from hacore.reports.collectors import SoftdogCollector
+from hacore.runtime.joining import provide_watchdog
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 
@@ -150,3 +154,49 @@ def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     (tmp_path / "dev").mkdir()
     (tmp_path / "dev" / "watchdog3").touch()
     assert WatchdogDevice("auto").find_path() == tmp_path / "dev" / "watchdog3"
+
+
+HARDWARE, SOFTDOG = "i6300ESB timer", SOFTDOG_IDENTITY
+
+
+def make_watchdogs(root: Path, identities: list[str]) -> Path:
+    """Return a root whose sysfs describes these watchdogs. The first is open."""
+    (root / "dev").mkdir(parents=True)
+    for number, identity in enumerate(identities):
+        (root / f"dev/watchdog{number}").touch()
+        sysfs = root / f"sys/class/watchdog/watchdog{number}"
+        sysfs.mkdir(parents=True)
+        for name, text in {"identity": identity, "nowayout": "0", "state": "inactive" if number else "active"}.items():
+            (sysfs / name).write_text(text)
+    return root
+
+
+@pytest.mark.parametrize(
+    ("device", "at_start", "later", "modprobe", "warns"),
+    [
+        ("auto", [], [SOFTDOG], "softdog\n", True),
+        ("auto", [], [SOFTDOG, HARDWARE], "softdog\n", True),
+        ("auto", [], [HARDWARE, SOFTDOG], "softdog\n", False),
+        ("auto", [HARDWARE, SOFTDOG], [SOFTDOG], "", True),
+        ("auto", [SOFTDOG], [SOFTDOG], "", False),
+        ("/dev/watchdog0", [], [SOFTDOG], "", False),
+    ],
+)
+def test_fallback_to_softdog(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+    *,
+    device: str,
+    at_start: list[str],
+    later: list[str],
+    modprobe: str,
+    warns: bool,
+) -> None:
+    (tmp_path / "modprobe").symlink_to("/bin/echo")  # a test must not load a watchdog into this machine's kernel
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", make_watchdogs(tmp_path / "start", at_start))
+    provide_watchdog(WatchdogDevice(device), tmp_path)
+    assert capfd.readouterr().out == modprobe
+    monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", make_watchdogs(tmp_path / "later", later))
+    assert SoftdogCollector(tmp_path, device).collect(NodeDuties.of_started("node1", ())) == warns

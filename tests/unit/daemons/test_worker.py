@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from hacore.daemons.worker import Worker
 from hacore.protocol.requests import (
+    PACKAGE_UPGRADE,
     AbortOperation,
     Busy,
     CanMigrate,
@@ -50,13 +51,15 @@ class FakeService:
     locked: bool = False
     abandoned: bool = False
     """The operation that has locked the service has ended."""
+    upgrading: bool = False
+    """The operation is a package upgrade."""
     gets_locked: bool = False
     """An operation locks the service just before its start or stop."""
     has_local_data: bool = False
     is_pinned: bool = False
 
     def observe(self) -> Observation:
-        busy = Busy("backup", not self.abandoned) if self.locked else None
+        busy = Busy(PACKAGE_UPGRADE if self.upgrading else "backup", not self.abandoned) if self.locked else None
         state: Any = "broken" if self.broken else "running" if self.runs else "stopped"
         member = "proc:db" if self.broken and self.repairable else ""
         found = Observation(state, member, bool(member), busy=busy)
@@ -66,7 +69,7 @@ class FakeService:
         match request:
             case Probe():
                 return self.observe()
-            case Start() | Stop() if self.gets_locked:
+            case Start() | Stop() | RestartMembers() if self.gets_locked:
                 self.locked = True
             case Start():
                 self.runs, self.broken = self.starts, self.starts_partly
@@ -101,7 +104,14 @@ MOVED = ("move_started", "move_finished")
 BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
 PARTLY, FAILED_START = {"starts_partly": True}, ("service_starting", "start_failed")
 LOCKED, ABANDONED, LOCAL = {"locked": True}, {"locked": True, "abandoned": True}, {"has_local_data": True}
+UPGRADE_BEGINS = {"gets_locked": True, "upgrading": True}
 CASES = [
+    WorkerCase("worker.begin.busy", "request_stop", "busy", LOCKED | {"upgrading": True}, {"is_urgent": True}),
+    WorkerCase("worker.stopping.busy", "request_stop", "busy", RUNS | UPGRADE_BEGINS,
+               {"is_urgent": True}, (Stop,), STOPPED[:1]),
+    WorkerCase("worker.repairing.busy", "watch", "busy", MEMBER_FAILED | UPGRADE_BEGINS,
+               {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("worker.cleaning.down", "watch", "down", BROKEN, {"follows_upgrade": True}, (Stop,)),
     WorkerCase("worker.begin.error", "error", "success", RUNS, {"here": False}),
     WorkerCase("worker.begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
     WorkerCase("worker.begin.wrong_node", "watch", "wrong_node", RUNS, {"here": False}, events=("wrong_node",)),

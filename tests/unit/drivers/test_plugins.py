@@ -46,6 +46,7 @@ INCOMPLETE = """
 from hacore.drivers.services import ServiceDriver
 from hacore.drivers.services.proc import ProcessDriver
 others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
+del others["observe_software"]
 Plugin = type("Plugin", (ServiceDriver,), others)
 """
 UNINSTALLED = """

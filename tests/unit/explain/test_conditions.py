@@ -207,6 +207,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.STOP_QUEUED: Example(
         documents={COMMANDS: {"last_id": 1, "queue": [{"id": 1, "text": f"stop {WEB} 5"}]}}
     ),
+    WarningCode.WATCHDOG_FALLBACK: Example(documents={"softdog/node1": True}),
     WarningCode.START_MAY_FAIL: Example(documents={"prerequisites/node2": {WEB: "no image"}}),
 }
 
@@ -368,3 +369,14 @@ def test_request_has_its_advice(code: WarningCode, cluster: FakeCluster, monkeyp
 
 def test_each_code_has_an_example() -> None:
     assert [code for code in WarningCode if code not in EXAMPLES and code not in REQUESTS] == [], "add it to EXAMPLES"
+
+
+def test_group_that_is_starting_shows_its_progress() -> None:
+    group = {"node": "node1", "config": {"members": ["unit:first", "unit:second"]}}
+    view = Example(
+        status={"services": {"group:it": {"state": "started", "node": "node1", "request_id": "2"}}},
+        lrm={"health": {"2": {"unit:second": {"state": "waiting"}}}},
+        documents={RESOURCES: {"group:it": group}},
+    ).build_view()
+    assert [member.state for member in view.services["group:it"].members] == ["running", "waiting"]
+    assert [it.problem for it in find_conditions(view)] == ["group:it should run on node1, but is not confirmed to run"]

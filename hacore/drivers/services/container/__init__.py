@@ -39,7 +39,7 @@ from hacore.drivers.services.container.container_engine import (
 )
 from hacore.drivers.services.execution import await_turn, pause, wait_until
 from hacore.drivers.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
-from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report
+from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
 from hacore.evidence.verdicts import judge
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
@@ -51,6 +51,7 @@ from hacore.operations.driver import (
     Containment,
     Inspectable,
     Lockable,
+    Packaged,
     SelfChecking,
     ServiceError,
     Starters,
@@ -109,7 +110,7 @@ class _Record(msgspec.Struct):
     """Why the start has failed."""
 
 
-class ContainerDriver(Inspectable, Lockable, SelfChecking):
+class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
     """Manages the ``container`` services of one node."""
 
     usage = (
@@ -155,6 +156,11 @@ class ContainerDriver(Inspectable, Lockable, SelfChecking):
         if service.strangers_file.exists():
             return Containment(False, "it has a container that hacore has not created")
         return Containment(True, f"its containers run in {service.engine.slice}, which hacore can kill")
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the engine. A restart of Docker's daemons may stop all containers."""
+        is_docker = ContainerSettings.get(sid, config, "engine") == "docker"
+        return Software(("dockerd", "containerd") if is_docker else ("podman",))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search for its containers from outside hacore. Those of hacore have no restart policy."""

@@ -40,7 +40,7 @@ from hacore.drivers.services.unit.unit_reader import (
     read_start_links,
     split_names,
 )
-from hacore.evidence.observations import Observations, Unit, Units
+from hacore.evidence.observations import Observations, Software, Unit, Units
 from hacore.evidence.units import (
     STOPPED_STATES,
     explain_failed_start,
@@ -69,6 +69,7 @@ from hacore.operations.driver import (
     Coupled,
     Inspectable,
     NoSuchServiceError,
+    Packaged,
     ServiceError,
     Starters,
     as_service_error,
@@ -100,7 +101,7 @@ class UnitSettings(TypeSettings, frozen=True):
     """By default, it follows from the service's id: see :func:`unit_name`."""
 
 
-class SystemdDriver(Adoptable, Coupled, Inspectable):
+class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
     """Manages the ``unit`` services of one node."""
 
     usage = (
@@ -152,6 +153,15 @@ class SystemdDriver(Adoptable, Coupled, Inspectable):
             if pulled_in := _find_pulled_in(sid, units):
                 return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
             return self._footprint(reader).check_containment(_join_pids(units), *reader.properties)
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the units, their files or init scripts, and the programs of their start commands."""
+        reader = self._open(sid, config)
+        units = reader.read()
+        shown = [reader.properties[unit.name] for unit in units]
+        programs = re.findall(r"\{ path=(\S+)", "\n".join(properties["ExecStart"] for properties in shown))
+        files = (properties["SourcePath"] or properties["FragmentPath"] for properties in shown)
+        return Software(tuple(programs), tuple(files), units)
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search systemd, the containers and guests that the unit's commands name, and those that it has started.

@@ -41,7 +41,7 @@ _PROPERTIES = (
     *("Type", "RemainAfterExit", "ExitType", "Delegate", "Slice", "MainPID", "NRestarts", "ExecReload"),
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
     *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic", "StateChangeTimestampMonotonic"),
-    *("User", "WorkingDirectory", "Environment", "EnvironmentFiles"),
+    *("User", "WorkingDirectory", "Environment", "EnvironmentFiles", "FragmentPath", "SourcePath"),
     *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy"),
     *START_COMMANDS,
     *_STOP_COMMANDS,

@@ -8,7 +8,7 @@ from random import Random
 
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, StartOrder
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
-from hacore.lab.sim.cluster_state import name_part
+from hacore.lab.sim.cluster_state import list_parts, name_part
 from hacore.lab.sim.mirror import Mirror
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.operators import Operator
@@ -67,6 +67,7 @@ class FaultActions:
         """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
         self.actions["copy"] = self._start_copy
         self.actions["lock"] = self._lock_service
+        self.actions["upgrade"] = self._upgrade_package
         self.actions["hung"] = self._stop_answering
         self.actions["node_check"] = self._fail_node_check
         self.actions["replica_link"] = self._cut_replica_link
@@ -159,6 +160,28 @@ class FaultActions:
         self.operator.change_service(sid, "lock")
         self.sim.schedule(duration_s, lambda: self.operator.change_service(sid, "unlock"))
         return f"{sid} has local data, and is locked for {duration_s:.2f} s"
+
+    def _upgrade_package(self) -> str:
+        """Let a package's scripts stop a service, and perhaps start it again, wherever it belongs by then."""
+        sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.sim.services
+        names = self.operator.find_nodes(sid)
+        if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
+            return ""
+        node, part = self.sim.nodes[names[0]], list_parts(sid)[-1]
+        boot, restarts = node.boot_number, self.rng.random() < COIN_FLIP
+
+        def finish() -> None:
+            if node.powered and node.boot_number == boot:
+                services.upgrades.remove((node.name, sid))
+                if restarts and sid in self.operator.resources:
+                    services.start(node.name, sid, part)
+                if sid in node.running:
+                    self.sim.checker.on_service_running(node, sid)
+
+        services.upgrades.add((node.name, sid))
+        services.stop(node.name, sid, part)
+        self.sim.schedule(duration_s, finish)
+        return f"the package of {sid} is upgraded on {node.name} for {duration_s:.2f} s"
 
     def _pause_process(self, process: SimProcess | None) -> str:
         if not process:
