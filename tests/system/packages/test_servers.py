@@ -138,3 +138,9 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
     b.run_ok("hacore set unit:rules --health-cmd true")
     cluster.wait_for("the health check", lambda: b.has("hacore status | grep 'unit:rules .* healthy'"))
+
+
+def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> None:
+    script = "for word in first second third; do echo drbd:r0 $word | systemd-cat sh -c 'cat; sleep 1'; done"
+    cluster.a.run_ok(f"echo $$ > /sys/fs/cgroup/system.slice/hacore.service/cgroup.procs; {script}; journalctl --sync")
+    assert re.findall(r"drbd:r0 (\w+)", cluster.a.run_ok("hacore logs drbd:r0 --lines 2")) == ["second", "third"]

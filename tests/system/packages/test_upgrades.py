@@ -1,0 +1,92 @@
+"""Upgrades on the active node: of Debian's MariaDB with its own scripts, and of a kernel that lacks the watchdog."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
+from tests.system.packages.test_servers import Cluster, cluster, read_services, wait_until_running
+
+__all__ = ["cluster"]
+
+pytestmark = SERVER_MARKS
+
+REPACK = """
+mkdir -p /root/package/DEBIAN && cd /root/package
+dpkg --listfiles mariadb-server | grep -vx /lib | tar -c --no-recursion -T - | tar -x
+dpkg --status mariadb-server | grep -vE '^(Status:|Conffiles:| /etc/)' > DEBIAN/control
+for file in /var/lib/dpkg/info/mariadb-server.*; do cp $file DEBIAN/${file##*.}; done
+rm DEBIAN/list
+sed -i '1a while [ -e /run/pause ]; do touch /run/paused; sleep 0.1; done' DEBIAN/postinst
+echo '[ ! -e /run/restart ] || systemctl start mariadb' >> DEBIAN/postinst
+dpkg-deb -Znone --build . /root/mariadb.deb
+"""
+"""Builds the installed package again, because the machines have no mirror. Its postinst can be held."""
+APT = "apt-get install -y --reinstall --allow-downgrades /root/mariadb.deb"
+DPKG = "dpkg -i /root/mariadb.deb"
+GROUP = "--members proc:first,unit:mariadb --set 'first.command=echo >> /run/starts; exec sleep 9999'"
+
+
+def add_mariadb(cluster: Cluster, sid: str, options: str = "") -> dict[str, tuple[str, ...]]:
+    for machine in cluster.machines:
+        machine.run_ok("systemctl disable --now mariadb mariadb.socket")
+    cluster.a.run_ok(REPACK)
+    cluster.add(sid, options)
+    return {sid: ("mariadbd",)}
+
+
+@contextmanager
+def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: str) -> Iterator[None]:
+    """Run the block between unpacking and configuring. MariaDB must be down, and be shown so."""
+    machine.run_ok("rm -f /run/paused /run/upgraded; touch /run/pause")
+    machine.run_ok(f"systemd-run --setenv DEBIAN_FRONTEND=noninteractive sh -c '{command} && touch /run/upgraded'")
+    cluster.wait_for("the postinst", lambda: machine.has("test -e /run/paused"))
+    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'until its package upgrade has ended'"))
+    assert not read_services(cluster)[sid]["running"]
+    yield
+    machine.run_ok("sleep 8")  # for a wrong start
+    assert not any("mariadbd" in each.list_programs() for each in cluster.machines)
+    assert machine.watchdog.state() == "active"
+    machine.run_ok("rm /run/pause")
+    cluster.wait_for("the end of the upgrade", lambda: machine.has("test -e /run/upgraded"))
+
+
+@pytest.mark.parametrize(("sid", "options"), [("unit:mariadb", ""), ("group:db", GROUP)], ids=["unit", "group"])
+def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None:
+    a = cluster.a
+    programs = add_mariadb(cluster, sid, f"{options} --health-cmd 'mariadb-admin ping'")
+    with hold_upgrade(cluster, a, sid, APT):
+        pass
+    wait_until_running(cluster, programs, a, exits=0)
+    assert not a.has("journalctl -u hacore | grep -E 'service_exited|_failed'"), cluster.describe()
+
+    with hold_upgrade(cluster, a, sid, DPKG):
+        a.run_ok("hacore update --installed")  # as hacore's own postinst does
+    wait_until_running(cluster, programs, a, exits=0)
+
+    a.run_ok(f"DEBIAN_FRONTEND=noninteractive hacore update a -- {APT} < /dev/null && mariadb-admin ping")
+    wait_until_running(cluster, programs, a, exits=0)
+    assert not options or a.run_ok("cat /run/starts") == "\n"
+
+
+@pytest.mark.parametrize("command", ["hacore relocate unit:mariadb b", "systemctl stop --no-block hacore"])
+def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster, command: str) -> None:
+    programs = add_mariadb(cluster, "unit:mariadb")
+    cluster.a.run_ok("touch /run/restart")
+    with forbid_double_runs(cluster.machines, programs):
+        with hold_upgrade(cluster, cluster.a, "unit:mariadb", DPKG):
+            cluster.a.run_ok(command)
+        wait_until_running(cluster, programs, cluster.b, exits=0)
+
+
+def test_all_nodes_warn_of_a_fallback_to_softdog(cluster: Cluster) -> None:
+    a, b = cluster.machines
+    sysfs = "/sys/class/watchdog/watchdog0"
+    load = f"mkdir {sysfs}; echo 0 > {sysfs}/nowayout; echo Software Watchdog > {sysfs}/identity"
+    a.write("/usr/local/sbin/modprobe", f"#!/bin/sh\n{load}")  # the kernel is shared
+    a.run_ok("chmod +x /usr/local/sbin/modprobe; mount -t tmpfs tmpfs /sys/class/watchdog; systemctl restart hacore")
+    cluster.wait_for("the warning", lambda: b.has("hacore status | grep 'a lacks its hardware watchdog'"))
+    b.run_ok("hacore doctor | grep 'a lacks its hardware watchdog'")
+    a.run_ok("umount /sys/class/watchdog; systemctl reload hacore")
+    cluster.wait_for("the end of the warning", lambda: "softdog" not in b.run_ok("hacore status"))
