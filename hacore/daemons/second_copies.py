@@ -89,6 +89,8 @@ class Copy(StateMachine):
         self.is_fresh: bool = False
         self.outcome: Outcome = Outcome("", sid, "")
         """It has no code unless a search or a stop has just ended."""
+        self.members: tuple[str, ...] = ()
+        """The members of a group that were last found."""
 
     def announce(self, row: Row, true_facts: tuple[str, ...]) -> RowsDecided | None:
         return RowsDecided((RowDecision(row.id, self.sid, true_facts),)) if row.target != row.state else None
@@ -113,7 +115,7 @@ class Copy(StateMachine):
 
     @performs(protocol.REPORT_COPY)
     def _report(self) -> RequestGenerator[None]:
-        yield from self.copies.report(self.outcome, _STATE_BY_OUTCOME[self.outcome.code])
+        yield from self.copies.report(self.outcome, _STATE_BY_OUTCOME[self.outcome.code], self.members)
 
     @performs(protocol.STOP_COPY)
     def _stop(self) -> RequestGenerator[None]:
@@ -147,6 +149,7 @@ class SecondCopies:
         for sid in sorted({*self._found, *ended}):
             copy = self._found[sid] = self._found.get(sid) or Copy(sid, self, duties)
             copy.outcome, copy.duties, copy.is_fresh = ended.get(sid, Outcome("", sid, "")), duties, is_fresh
+            copy.members = copy.outcome.copied_members or copy.members
             yield from copy.step()
             if copy.state == copy.table.initial:
                 del self._found[sid]
@@ -166,7 +169,7 @@ class SecondCopies:
         self._searched_s.update(dict.fromkeys(due, now_s))
         return tuple(map(duties.make_copy_job, due))
 
-    def report(self, outcome: Outcome, state: str) -> RequestGenerator[None]:
+    def report(self, outcome: Outcome, state: str, found: Sequence[str] = ()) -> RequestGenerator[None]:
         """Report each change once. Further attempts to stop the same copy are no change."""
         last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
         is_new = state == "found"
@@ -174,7 +177,7 @@ class SecondCopies:
             reason = outcome.problem.reason if outcome.problem else ""
             at_s = yield from ask(WallClock())
             count = last.count + 1 if is_new else last.count
-            members = outcome.copied_members if is_new else last.members
+            members = [*found] if is_new else last.members
             self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members)
             about = {"sid": outcome.sid, "to": state}
             if reason:

@@ -421,7 +421,7 @@ class CopyReport(msgspec.Struct, omit_defaults=True):
     count: int
     """How many copies of the service were found on the node so far."""
     problem: str = ""
-    members: tuple[str, ...] = ()
+    members: list[str] = []
     """Of a group: the members that were found."""
 
     @property

@@ -208,7 +208,7 @@ class SecondCopy(Struct, frozen=True):
     state: str
     at_s: float
     count: int
-    members: tuple[str, ...] = ()
+    members: list[str] = []
 
 
 class ReplicaStatus(Struct, frozen=True):
