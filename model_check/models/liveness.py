@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import combinations
 
 from hacore.protocol import properties
 from hacore.protocol.table import ALWAYS, Fact, Row, Table
@@ -107,11 +108,18 @@ def _decision_fairness(m: int, ground: GroundModel, tables: Mapping[str, Table])
 
     def is_assumed(name: str) -> bool:
         row, *planned = (rows[word] for word in name.split() if word in rows)
-        return _reads_any(row, UNMODELLED_FACTS) and not any(_reads_any(plan, OPERATOR_CHOICES) for plan in planned)
+        return _reads_any(row, UNMODELLED_FACTS) and not any(map(_needs_choice, planned))
 
     names = (step.action.name for step in ground.instances if is_daemon_step(step, "crm", "m", m))
     for name in dict.fromkeys(filter(is_assumed, names)):
         yield Fairness(f"{name} {m}", partial(is_row_step, name=name, key="m", number=m), strong=True)
+
+
+def _needs_choice(row: Row) -> bool:
+    """Whether the row's guard cannot hold unless one of OPERATOR_CHOICES does."""
+    others = [*{*row.guard.facts()} - OPERATOR_CHOICES]
+    cases = (true_facts for size in range(len(others) + 1) for true_facts in combinations(others, size))
+    return not any(row.guard.holds(true_facts.__contains__) for true_facts in cases)
 
 
 def _reads_any(row: Row, facts: frozenset[Fact]) -> bool:
