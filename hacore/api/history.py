@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from hacore.drivers.stores import Store
 from hacore.errors import ArgumentError
-from hacore.explain.cluster_history import ClusterHistory, Entry, read_history
+from hacore.explain.cluster_history import ClusterHistory, Entry
+from hacore.explain.history_store import read_history
 from hacore.explain.wording import describe_entry, describe_gaps, format_time
 
 

@@ -16,7 +16,7 @@ from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_time
 from hacore.documents.schema import MEMBERS, RESOURCES, RULES, STATUS, Settings, check_node, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.findings import Finding, refuse_failures
-from hacore.explain.operator_changes import record_command
+from hacore.explain.history_store import record_command
 from hacore.manager.dry_run import check_node_can_leave
 from hacore.manager.node_lifecycle import MachineBoot, Registration
 from hacore.protocol.locks import agent_lock_key

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
@@ -18,9 +18,7 @@ from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_admin import SpaceReport
 from hacore.drivers.watchdogs.watchdog_info import describe
 from hacore.evidence.observations import EtcdHealth
-
-Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
-"""Each sample has the name of a metric, the values of its labels, and a value."""
+from hacore.explain.cluster_view import Samples, list_state_samples
 
 
 class Metric(NamedTuple):
@@ -106,7 +104,7 @@ class ClusterCollector(Collector):
         yield "hacore_store_up", [], True
         yield from _cluster_samples(status)
         if not status.outdated:
-            yield from _state_samples(status)
+            yield from list_state_samples(status.nodes, status.services)
         if health:
             yield from _health_samples(health)
         if space:
@@ -168,26 +166,3 @@ def _cluster_samples(status: ClusterStatus) -> Samples:
     yield "hacore_manager_lock_renewals", [], status.master.renewals
     yield "hacore_commands_queued", [], len(status.commands)
     yield "hacore_disarmed", [], status.disarm is not None
-
-
-def _state_samples(status: ClusterStatus) -> Samples:
-    """Yield the samples that only an active master keeps up to date."""
-    for name, node in status.nodes.items():
-        yield "hacore_node_state", [name, node.state or "unseen"], 1
-        if node.memory_limit_bytes is not None:
-            yield "hacore_node_memory_limit_bytes", [name], node.memory_limit_bytes
-            yield "hacore_node_memory_declared_bytes", [name], node.memory_declared_bytes
-        for check, result in node.checks.items():
-            yield "hacore_node_check_passing", [name, check], result.state == "passing"
-        if node.lrm:
-            yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
-    states = {sid: service.state or service.requested or "new" for sid, service in status.services.items()}
-    for state, count in Counter(states.values()).items():
-        yield "hacore_services", [state], count
-    for sid, service in status.services.items():
-        yield "hacore_service_state", [sid, service.node, states[sid]], 1
-        if service.state == "started":
-            yield "hacore_service_running", [sid], service.running
-            yield "hacore_service_monitored", [sid], not service.unmonitored and service.health != "unknown"
-        if service.health:
-            yield "hacore_service_health", [sid, service.health], 1

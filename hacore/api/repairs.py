@@ -28,7 +28,7 @@ from hacore.explain.document_repair import (
     get_part,
     replace_part,
 )
-from hacore.explain.operator_changes import commit_change, record_command
+from hacore.explain.history_store import commit_change, record_command
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.dry_run import check_change, with_documents
 from hacore.protocol.requests import JSON, Committed, Snapshot, Unavailable

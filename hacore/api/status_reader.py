@@ -29,7 +29,7 @@ from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_admin import SpaceReport
 from hacore.drivers.stores.relay import RelayedStore, serve_client
 from hacore.evidence.observations import EtcdHealth
-from hacore.explain.cluster_history import ClusterHistory, read_history
+from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.cluster_view import (
     ClusterView,
     InvalidDocument,
@@ -42,6 +42,7 @@ from hacore.explain.cluster_view import (
     timing_or_default,
 )
 from hacore.explain.conditions import Condition, Severity, WarningCode, find_conditions
+from hacore.explain.history_store import read_history
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.durations import TimingError
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock

@@ -12,7 +12,7 @@ from hacore.documents.schema import dump
 from hacore.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.drivers.stores import Store
 from hacore.errors import StoreError, StoreUnavailableError
-from hacore.explain.operator_changes import commit_change
+from hacore.explain.history_store import commit_change
 from hacore.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 
 MAX_ATTEMPTS = 100

@@ -15,8 +15,9 @@ from hacore.config.machine import ConfigError, load_config
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, StoreError
-from hacore.explain.cluster_history import ClusterHistory, read_history
+from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.cluster_view import ClusterView
+from hacore.explain.history_store import read_history
 from hacore.explain.pending import explain_pending, explain_waiting
 from hacore.explain.timeline import Timeline
 from hacore.explain.trace_evidence import LOOKBACK_S, NotInTraceError

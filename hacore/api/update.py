@@ -29,7 +29,7 @@ from hacore.documents.validation import leave_out_invalid
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores import Store
 from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
-from hacore.explain.operator_changes import commit_change
+from hacore.explain.history_store import commit_change
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
 from hacore.linux.own_process import command_of_process, own_command

@@ -63,7 +63,7 @@ def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], sto
 
     Raises TimingError, InvalidNameError, ConfigError or StoreError.
     """
-    from hacore.explain.operator_changes import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
+    from hacore.explain.history_store import record_change  # noqa: PLC0415 - the multiplexer would lock it in memory
 
     backend = load_config(directory).store
     settings = Settings(timing={**backend.timing, **timing})

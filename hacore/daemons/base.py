@@ -338,13 +338,20 @@ class Daemon(StateMachine):
     def is_shutting_down(self) -> bool:
         return "shutdown" in self.signals or "reboot" in self.signals
 
+    def postpones_shutdown(self) -> bool:
+        """Whether a shutdown waits for another round. The protocol allows any signal to be late."""
+        return False
+
     def get_call_limit_s(self) -> float:
         """Return the time of the clock after which a slow store is no reason to wait for longer than usual."""
         return inf
 
     def run_round(self) -> RequestGenerator[Sleep | None]:
         """Run one round. Returns when the next one is due, or None if the daemon has exited."""
-        self.signals = yield from ask(PendingSignals())
+        signals = yield from ask(PendingSignals())
+        is_new_shutdown = bool(signals - {"restart"}) and not self.signals
+        if not (is_new_shutdown and self.postpones_shutdown()):
+            self.signals = signals
         self.round_start_s = yield from ask(Clock())
         self.has_written_heartbeat = False
         yield from self.run_steps()

@@ -195,6 +195,9 @@ class Lrm(Daemon):
         if self.is_shutting_down:
             yield from self._plan_shutdown(facts)
 
+    def postpones_shutdown(self) -> bool:
+        return self.quorate and self._holds_lock() and self.shutdown.awaits_arrival(self.duties, self.now_s)
+
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if not self.view.has_documents and not self.jobs.stops.attempted:
             started = yield from ask(ListStarted())

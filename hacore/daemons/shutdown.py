@@ -32,6 +32,7 @@ class LrmShutdown:
         """For how long it waits. The time doubles, because a drain that finds no node may be repeated for ever."""
         self._moved_s = inf
         """When a move was last in progress, or else when the shutdown began."""
+        self._requested_s = inf
         self._guard_attempts = 0
         """How many rounds have ended without a watchdog since the shutdown was requested."""
         self._report_attempts = 0
@@ -52,6 +53,15 @@ class LrmShutdown:
 
     def end_guard_attempts(self) -> None:
         self._guard_attempts = MAX_GUARD_ATTEMPTS
+
+    def awaits_arrival(self, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the shutdown should not begin yet, because a live move brings a service here.
+
+        The master recovers that service only if this LRM has taken it over, which it does not during a shutdown.
+        """
+        self._requested_s = min(self._requested_s, now_s)
+        is_arriving = any(it.arrived or (it.state, it.target) == ("migrate", self._node) for _, it in duties.records)
+        return is_arriving and now_s - self._requested_s < self._timing.lock_ttl_s
 
     def observe_stops(self, duties: NodeDuties, now_s: float, *, is_delaying: bool) -> None:
         """Begin a drain if a stop has been delaying other services for at least as long as a failover would take."""

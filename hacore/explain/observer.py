@@ -10,10 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.documents.node_reports import describe_defects, find_last_reason
-from hacore.documents.rules import NodeCheck, StartOrder, describe_rule, rules_of
-from hacore.documents.schema import STATUS, Command, commands_of, lrm_of
+from hacore.documents.rules import NodeCheck, StartOrder, compile_rules, describe_rule, rules_of
+from hacore.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of
 from hacore.documents.validation import DocumentFilter, valid_value
 from hacore.explain.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, TimeOfDay, shorten
+from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.node_checks import read_checks
 from hacore.manager.node_lifecycle import machine_of
 from hacore.protocol.catalog import TABLES
@@ -119,7 +120,7 @@ def _describe_services(base: Entry, changes: Iterable[SubjectChange], snapshot: 
         node, about = _get_source(change), _describe_states(change)
         if change.after["node"] != node:
             about["moved_to"] = change.after["node"]
-        if cause := _explain_move(change, snapshot):
+        if cause := _explain_stop(change, snapshot) or _explain_move(change, snapshot):
             about["cause"] = shorten(cause)
         entry = replace(base, event="service_state", node=node, about=about, rows=_dump_rows(change))
         alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
@@ -170,6 +171,16 @@ def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
     return "because an operator requested it" if is_requested else ""
 
 
+def _explain_stop(change: SubjectChange, snapshot: Snapshot) -> str:
+    """Return why the master stops a started service; "" if it does not."""
+    if _list_states(change)[:2] != ["started", "request_stop"]:
+        return ""
+    requested = (snapshot[RESOURCES].value or {}).get(change.subject, {}).get("state", "started")
+    if requested == "started" and is_shutdown_requested(snapshot):
+        return "the cluster was shut down"
+    return "an operator requested it"
+
+
 def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
     """Return why the master begins to move a service; "" if it does not, or if only the rows show why."""
     row, facts = change.rows[-1]
@@ -177,7 +188,7 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
         return ""
     sid, source = change.subject, change.after["node"]
     if not facts.isdisjoint(MOVE_REQUEST_FACTS):
-        return _explain_command(sid, target, commands_of(snapshot).queue)
+        return _explain_command(sid, target, snapshot)
     if "START_FAILED" in facts:
         reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
         return f"its start failed on {source}" + (f": {reason}" if reason else "")
@@ -186,23 +197,31 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
     return "; ".join(list_placement_reasons(sid, change.before, target, snapshot))
 
 
-def _explain_command(sid: str, target: str, queue: Sequence[Command]) -> str:
-    moved = [words[1] for command in queue if command.is_move and (words := command.text.split())[2:] == [target]]
-    if not moved:
+def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
+    queue, rules = commands_of(snapshot).queue, compile_rules(rules_of(snapshot), members_of(snapshot))
+    named = [words[1] for command in queue if command.is_move and (words := command.text.split())[2:] == [target]]
+    if not (moved := [other for other in named if other in rules.companions(sid)]):
         return "the master evened out the load"
     return "an operator requested it" if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
 
 
 def list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
-    """Return why placement may prefer ``target`` for a service: a check, the end of a maintenance, or its rules."""
-    if failed := read_checks(snapshot).find_failed(sid, record["node"]):
+    """Return why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
+    rules = compile_rules(rules_of(snapshot), members_of(snapshot))
+    if failed := read_checks(snapshot, rules).find_failed(sid, record["node"]):
         return [report.describe(name, record["node"]) for name, report in failed.items()]
     if record.get("maintenance_node") == target:
         return [f"the maintenance of {target} ended, and {sid} returns"]
-    return [
+    companions, records = {*rules.companions(sid)}, (snapshot[STATUS].value or {}).get("services", {})
+    returns = [
+        f"the maintenance of {target} ended, and {other} returns"
+        for other in sorted(companions & records.keys())
+        if records[other].get("maintenance_node") == target
+    ]
+    return returns + [
         f"rule {name}: {describe_rule(rule)}"
         for name, rule in rules_of(snapshot).items()
-        if sid in rule.resources and not rule.disable and not isinstance(rule, StartOrder | NodeCheck)
+        if companions.intersection(rule.resources) and not (rule.disable or isinstance(rule, StartOrder | NodeCheck))
     ]
 
 

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from hacore.drivers.stores import HISTORY
 from hacore.explain.cluster_history import MOVING_STATES, ClusterHistory, Entry
 from hacore.explain.event_types import EVENTS, format_event
 from hacore.explain.observer import FiredRows
 from hacore.explain.timeline import StateChange
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.requests import HISTORY
 from hacore.protocol.table import And, Fact, Guard, Not, Or, Row
 from hacore.trace.reader import TimedLine
 

@@ -179,6 +179,7 @@ class DecisionCache(DocumentCache):
     ) -> Placement:
         """The current placement of all services. Raises DocumentError."""
         online = status.online_nodes()
+        draining = frozenset(online).intersection(status.maintenance)
         recent_failures = status.node_failures() - overcome_failures
         static, dynamic, budget = self._read_figures(snapshot, rules)
         checks = read_checks(snapshot, rules)
@@ -186,7 +187,7 @@ class DecisionCache(DocumentCache):
         resources = self._read_service_settings(snapshot)
         usage = dynamic if settings.scheduler == "dynamic" else None
         # Whole documents are compared, so that a filter may use any setting.
-        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online)
+        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online, draining)
         cached_basis, placement = self._placement
         if basis == cached_basis:
             placement.update(status.services)
@@ -200,6 +201,7 @@ class DecisionCache(DocumentCache):
             settings=settings,
             budget=budget,
             checks=checks,
+            draining=draining,
             version=placement.version + 1,
         )
         self._placement = basis, placement

@@ -178,8 +178,11 @@ class RoundState:
         """The current placement of all services. Computed on first use; :meth:`set_record` keeps it up to date."""
         if self._placement is None:
             overcome = self.observations.overcome_failures
-            self._placement = self.cache.placement(self.snapshot, self.rules, self.status, overcome)
+            self._placement = self.cache.placement(self.snapshot, self.rules, self.status_for_placement(), overcome)
         return self._placement
+
+    def status_for_placement(self) -> Status:
+        return self.status
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.

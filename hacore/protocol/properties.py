@@ -176,14 +176,18 @@ CONVERGES = PropertyDeclaration(
 # ------------------------------------------------------------------------------------ operation: only simulations
 
 TRUTH = PropertyDeclaration(
-    "Truth", "Services and nodes are as the status shows them, and each service that is down has a warning."
+    "Truth",
+    "Services and nodes are as the status, its explanations and the metrics show them, "
+    "and each service that is down has a warning.",
 )
 AVAILABILITY = PropertyDeclaration(
     "Availability",
     "A service that could run somewhere runs, even while faults last, or a warning names the command for that.",
 )
 CALM = PropertyDeclaration(
-    "Calm", "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards."
+    "Calm",
+    "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards. "
+    "The history names that reason.",
 )
 
 # ------------------------------------------------------------------------------- possibilities: the model reaches them

@@ -15,6 +15,11 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
 
+HIDDEN = "~"
+"""Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
+HISTORY = f"{HIDDEN}history/"
+"""Begins the keys of the cluster's history: see :mod:`hacore.explain.cluster_history`."""
+
 JSON: TypeAlias = Any
 """The value of a document: anything that ``json`` can write and read back unchanged."""
 

@@ -19,7 +19,8 @@ from typing import Any
 from hacore.documents.schema import STATUS, DocumentError, status_summary_of
 from hacore.drivers.stores import Store
 from hacore.errors import StoreUnavailableError
-from hacore.explain.cluster_history import MAX_BYTES, Entry, append
+from hacore.explain.cluster_history import MAX_BYTES, Entry
+from hacore.explain.history_store import append
 from hacore.explain.observer import OUTAGE_EVENTS, DaemonObserver
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import MAX_QUEUED, BackgroundTask, Task

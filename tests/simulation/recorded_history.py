@@ -9,7 +9,8 @@ from typing import Any
 
 from hacore.documents.schema import dump
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.explain.cluster_history import MAX_BYTES, Entry, append
+from hacore.explain.cluster_history import MAX_BYTES, Entry
+from hacore.explain.history_store import append
 from hacore.explain.observer import DaemonObserver
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.simulator import Simulator

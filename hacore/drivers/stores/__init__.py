@@ -12,12 +12,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from hacore.errors import StoreError as StoreError
-from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
-
-HIDDEN = "~"
-"""Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
-HISTORY = f"{HIDDEN}history/"
-"""Begins the keys of the cluster's history: see :mod:`hacore.explain.cluster_history`."""
+from hacore.protocol.requests import HIDDEN, JSON, Committed, Conflict, Snapshot, Unavailable
 
 
 def is_selected(key: str, prefixes: tuple[str, ...]) -> bool:

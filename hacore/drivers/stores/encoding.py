@@ -7,9 +7,8 @@ import sys
 from collections.abc import Callable, Iterable
 from math import isfinite
 
-from hacore.drivers.stores import HIDDEN
 from hacore.errors import ArgumentError
-from hacore.protocol.requests import JSON, Document
+from hacore.protocol.requests import HIDDEN, JSON, Document
 
 MAX_DEPTH = 100
 """How deeply lists and objects may be nested, the document itself included. Programs fail at some depth."""

@@ -51,12 +51,12 @@ from pathlib import Path
 from typing import Any
 from zipfile import ZipFile
 
-from hacore.drivers.stores import HISTORY, StoreError, is_selected, pmxcfs_worker
+from hacore.drivers.stores import StoreError, is_selected, pmxcfs_worker
 from hacore.drivers.stores.encoding import encode_key, encode_value
 from hacore.drivers.stores.pmxcfs_worker import REPAIR_ADVICE, ProcessGroup, base_of, revision_of
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.protocol.requests import ABSENT, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.protocol.requests import ABSENT, HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 
 REMOVALS_KEPT = 100
 """How many removals are remembered, for ``has_changed``."""

@@ -10,12 +10,22 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, cast
 
+import msgspec
+
 from hacore.daemons.assignments import IDLE_STATES
 from hacore.daemons.base import Evaluators, performs
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.documents.schema import STALE_LOCKS, UNREADABLE, Command, ServiceRecord, members_of, status_summary_of
+from hacore.documents.schema import (
+    STALE_LOCKS,
+    UNREADABLE,
+    Command,
+    ServiceRecord,
+    Status,
+    members_of,
+    status_summary_of,
+)
 from hacore.lab.pve import substitution
 from hacore.lab.pve.pve_tables import PVE_TABLES
 from hacore.manager import disarm_steps, nodes, services
@@ -104,6 +114,10 @@ class PveRoundState(RoundState):
     def budget(self) -> Budget:
         """Proxmox VE HA overcommits memory without a limit, and has no priorities."""
         return NO_BUDGET
+
+    def status_for_placement(self) -> Status:
+        """Proxmox VE HA places services on a node until its LRM has entered maintenance."""
+        return msgspec.structs.replace(self.status, maintenance=[])
 
     def must_keep(self, record: ServiceRecord) -> bool:
         """Proxmox VE HA does not search for a service that is added again, so it needs no record of a removed one."""
@@ -278,6 +292,9 @@ class PveLrm(Lrm):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.jobs.retries.stop_pause_s = lambda _: 0.0
+
+    def postpones_shutdown(self) -> bool:
+        return False
 
     @performs(substitution.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:

@@ -209,6 +209,8 @@ class Node:
     workers: list[SimProcess] = field(default_factory=list)
     replica_runs: list[SimProcess] = field(default_factory=list)
     shutdown_kind: str = ""
+    is_reloading: bool = False
+    """All daemons restart, as soon as the LRM has exited."""
     disturbed_s: float = -inf
     """The end of the last fault that justifies a reset, in simulated time."""
     failed_call_s: float = -inf

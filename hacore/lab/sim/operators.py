@@ -79,7 +79,7 @@ class Operator:
             case "crm", node, action, *args:
                 self.queue_command(" ".join([action, *([node] if action.endswith("-node-maintenance") else args)]))
             case "member", node, action:
-                others = [member for member in self.cluster.store[MEMBERS].value or [] if member != node]
+                others = [member for member in self.members if member != node]
                 self.cluster.write(MEMBERS, [*others, node] if action == "add" else others)
             case "check", node, name, outcome:
                 self.cluster.services.check_outcomes[node, name] = outcome
@@ -105,6 +105,10 @@ class Operator:
     @property
     def resources(self) -> dict[str, Resource]:
         return parse(self.cluster.store[RESOURCES], dict[str, Resource], RESOURCES, {})
+
+    @property
+    def members(self) -> list[str]:
+        return parse(self.cluster.store[MEMBERS], list[str], MEMBERS, [])
 
     def configure(self, sid: str, resource: Resource | None) -> None:
         """Add or change the configuration of a service; None removes it."""

@@ -30,13 +30,14 @@ from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.daemons.worker import Worker
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
 from hacore.evidence.health import find_detection_s
-from hacore.lab.sim.clones import Clones
+from hacore.lab.sim.node_links import Clones
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.request_handlers import RequestHandler
 from hacore.lab.sim.simulated_host import Replicas, track_health
 from hacore.lab.sim.simulator_core import SimulatorCore
 from hacore.lab.sim.state_checker import SafetyChecker
 from hacore.manager.commands import end_shutdown
+from hacore.manager.node_lifecycle import TimingChange, timing_key
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import MANAGER_LOCK_KEY
 from hacore.protocol.requests import (
@@ -58,6 +59,7 @@ RESTART_DELAY_S = 1.0
 """A daemon that was killed is started again after this time."""
 MUX_RESTART_DELAY_S = 0.5
 """The same for a multiplexer, which starts with real-time priority."""
+RELOAD_POLL_S = 0.5
 SHUTDOWN_TIMEOUT_S = 60.0
 """A node that has not shut down after this time is powered off."""
 
@@ -103,10 +105,13 @@ class Simulator(SimulatorCore):
         """
         names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
         super().__init__(seed, names, timing or Timing())
+        self.timings = dict.fromkeys(self.nodes, self.timing)
+        """By node: the timing of its daemons. ``timing`` is the slowest that any node has had."""
+        self._target_timing: Timing | None = None
         self.daemon_factories: dict[str, Callable[[str], Any]] = {
-            "mux": lambda node: mux(self.timing, self.nodes[node].saved_deadlines),
-            "crm": lambda node: crm(node, self.timing, tables),
-            "lrm": lambda node: lrm(node, self.timing, tables),
+            "mux": lambda node: mux(self.timings[node], self.nodes[node].saved_deadlines),
+            "crm": lambda node: crm(node, self.timings[node], tables),
+            "lrm": lambda node: lrm(node, self.timings[node], tables),
         }
         self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
         self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda _, __: None
@@ -148,8 +153,14 @@ class Simulator(SimulatorCore):
     def _start_daemons(self, node: Node) -> None:
         if request := end_shutdown(self.store.read((STATUS, COMMANDS))):
             self.commit(None, request)
+        self._choose_timing(node)
+        self._start_missing(node)
+
+    def _start_missing(self, node: Node) -> None:
+        node.is_reloading = False
         for kind in self.daemon_factories:
-            self.start(node, kind)
+            if kind not in node.daemons:
+                self.start(node, kind)
 
     def start(self, node: Node, kind: str) -> None:
         process = SimProcess(self.next_number(), kind, node, use_table_stepper(self.daemon_factories[kind](node.name)))
@@ -231,6 +242,8 @@ class Simulator(SimulatorCore):
         node, boot = process.node, process.node.boot_number
 
         def restart() -> None:
+            if node.is_reloading and process.kind != "mux" and "lrm" not in node.daemons:
+                return
             if (
                 node.powered
                 and node.boot_number == boot
@@ -326,6 +339,56 @@ class Simulator(SimulatorCore):
         if lrm := node.daemons.get("lrm"):
             lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health=lrm.health.report(sid)))
             self.wake(lrm)
+
+    # ------------------------------------------------------------------------------------------ reloads and timings
+
+    def reload(self, node: Node) -> None:
+        """Restart all daemons of a node, as its main process does for an update or a new timing."""
+        if (lrm := node.daemons.get("lrm")) and not (node.is_reloading or node.shutdown_kind):
+            node.is_reloading = True
+            self.send_signal(node, "lrm", "restart")
+            self._continue_reload(lrm, node.boot_number)
+
+    def _continue_reload(self, lrm: SimProcess, boot: int) -> None:
+        node = lrm.node
+        if not node.powered or node.boot_number != boot or node.shutdown_kind:
+            return
+        if not lrm.alive and (node.armed or not lrm.machine.is_finished):  # it has not released its node
+            self._start_missing(node)
+        elif node.daemons.keys() == {"mux"} and self.can_reach_store(node):
+            self._remove_process(node.daemons["mux"])
+            self._choose_timing(node)
+            self._start_missing(node)
+        else:
+            if not lrm.alive:
+                self.send_signal(node, "crm", "restart")
+            self.schedule(RELOAD_POLL_S, partial(self._continue_reload, lrm, boot))
+
+    def change_timing(self, timing: Timing) -> None:
+        """Configure another timing, to which the nodes change one by one. Its calls and hardware must be the same."""
+        if self._target_timing is None:
+            self.commit(None, Transact({}, {timing_key(name): self.timing.settings() for name in self.nodes}))
+            self.schedule(0.0, self._follow_timing)
+        self._target_timing = timing
+        self.write(SETTINGS, self.store[SETTINGS].value | {"timing": timing.settings()})
+
+    def list_outdated_timings(self) -> list[str]:
+        """Return the nodes that do not use the configured timing yet."""
+        return [name for name, timing in self.timings.items() if self._target_timing not in (None, timing)]
+
+    def _follow_timing(self) -> None:
+        for name in self.list_outdated_timings():
+            node = self.nodes[name]
+            can_read = "crm" in node.daemons and self.can_reach_store(node)
+            if can_read and TimingChange(self.store.read(("",))).is_restart_due(name):
+                self.reload(node)
+        self.schedule(self.timing.round_s, self._follow_timing)
+
+    def _choose_timing(self, node: Node) -> None:
+        if self._target_timing:
+            timing = self.timings[node.name] = TimingChange(self.store.read(("",))).next_timing(node.name)
+            self.write(timing_key(node.name), timing.settings())
+            self.timing = max(self.timing, timing, key=lambda it: it.failover_with_master_s)
 
     # --------------------------------------------------------------------------------------------------- processes
 

@@ -5,8 +5,8 @@ wait is bounded by the longest timer. So a state that has lasted for longer than
 until the next fault or command.
 
 All scheduled events are delayed by the skipped time, and the clocks of the nodes do not count it, so no daemon can
-observe it. One timer is longer: the master forgets a removed node an hour after it was last seen. Runs that skip idle
-time never remove nodes.
+observe it. One timer is longer: the master forgets a removed node an hour after it was last seen. In runs that skip
+idle time, such a node stays ``gone``.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ POLL_INTERVAL_S = 1.0
 
 def advance(sim: Simulator, duration_s: float) -> None:
     """Run the simulation for ``duration_s``, and skip idle time."""
-    cycle_s = _longest_cycle_s(sim.timing)
     end_s = sim.now + duration_s
     state, since_s = state_fingerprint(sim), sim.now
     while sim.now < end_s:
@@ -35,7 +34,7 @@ def advance(sim: Simulator, duration_s: float) -> None:
             return
         sim.run(min(POLL_INTERVAL_S, end_s - sim.now))
         new_state = state_fingerprint(sim)
-        if new_state != state or sim.last_event_delay_s() > cycle_s:
+        if new_state != state or sim.last_event_delay_s() > max(map(_longest_cycle_s, sim.timings.values())):
             state, since_s = new_state, sim.now
 
 

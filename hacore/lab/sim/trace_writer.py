@@ -75,7 +75,7 @@ class Tracer:
         sim.observers.append(self)
 
     def on_daemon_started(self, process: SimProcess) -> None:
-        self._write(process, process_start(process.node.boot_id, self.sim.timing))
+        self._write(process, process_start(process.node.boot_id, self.sim.timings[process.node.name]))
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if process.kind == "worker":

@@ -18,6 +18,7 @@ Memory as a limit: a service is assigned only to a node that has room for it and
 3. While a service waits for a node, the room that it could get is kept from services of lower priority. That matters
    when two nodes fail, and the one with the less important services is fenced first.
 4. An unknown size, of a node or a service, limits nothing.
+5. If the node of its companions is full, a service starts on a node with room for all of them, and they follow.
 """
 
 from __future__ import annotations
@@ -287,7 +288,7 @@ class Room:
         self.used = Counter[str]()
         self._occupied: dict[str, tuple[str, ...]] = {}
         self._waiting: dict[int, dict[str, str]] = defaultdict(dict)
-        """By negated priority: the services that need a node, each with that of its record."""
+        """By negated priority: the services that need a node, each with the one on which it starts unfiltered."""
 
     def set_record(self, sid: str, record: ServiceRecord | None) -> bool:
         """Follow a change of a service's record; return whether that affects the room of other services."""
@@ -300,7 +301,7 @@ class Room:
         self.used.update(dict.fromkeys(new, self.budget.memory[sid]))
         is_placed = record is None or record.state in _STATES_WITHOUT_RECOVERY or not self._online.isdisjoint(new)
         if record and sid in self.budget.wanted and not is_placed:
-            waiting[sid] = record.node
+            waiting[sid] = "" if record.state == "recovery" else record.node
         return (old, waited_on) != (new, waiting.get(sid))
 
     def keep_fitting(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
@@ -325,10 +326,8 @@ class Room:
         return f"{subject} {format_memory(need)} of memory, but only {free} is free on {node}{kept}"
 
     def _keep_fitting(self, sid: str, nodes: frozenset[str], used: Counter[str]) -> frozenset[str]:
-        """If the node of its companions is full, no other one will do: they would have to follow the service."""
-        needs, joined = self._find_needs(sid), self._find_joined(sid, nodes)
-        fitting = frozenset(node for node in nodes if not needs[node] or needs[node] <= self._free(node, used))
-        return fitting if fitting & joined or not joined else frozenset()
+        needs = self._find_needs(sid)
+        return frozenset(node for node in nodes if not needs[node] or needs[node] <= self._free(node, used))
 
     def _find_joined(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         others = (other for other in self._rules.companions(sid) if other != sid)

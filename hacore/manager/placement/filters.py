@@ -66,6 +66,18 @@ class _DefectFilter(NodeFilter):
         return nodes.difference(placement.checks.defects)
 
 
+class _MaintenanceFilter(NodeFilter):
+    """Rejects the nodes whose maintenance is requested. Their state follows only in the next decision."""
+
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        return f"{node} is entering maintenance" if node in placement.draining else ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return nodes - placement.draining
+
+
 class _RuleFilter(NodeFilter):
     """A filter that enforces one kind of rule."""
 
@@ -123,7 +135,7 @@ class _ApartFilter(_RuleFilter):
         return f"{sid} is kept apart from {', '.join(blockers)} on {node}" if blockers else ""
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return nodes - placement.excluded_nodes(sid)
+        return nodes - {node for node in nodes & placement.excluded_nodes(sid) if placement.blockers(sid, node)}
 
     def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
         return not placement.must_leave(sid, node)
@@ -153,6 +165,7 @@ ROOM = _RoomFilter()
 FILTERS: tuple[NodeFilter, ...] = (
     STRICT_RULE,
     _DefectFilter(),
+    _MaintenanceFilter(),
     REPLICA,
     NODE_CHECK,
     APART,
@@ -223,6 +236,7 @@ class Placement:
         settings: Settings | None = None,
         budget: Budget = NO_BUDGET,
         checks: CheckReports = NO_CHECKS,
+        draining: frozenset[str] = frozenset(),
         version: int = 0,
     ) -> None:
         self.rules = rules
@@ -231,6 +245,8 @@ class Placement:
         self.settings = settings or Settings()
         self.load = load
         self.checks = checks
+        self.draining = draining
+        """The online nodes whose maintenance is requested."""
         self.recent_failures = recent_failures
         self.version = self._first_version = version
         """Changes whenever any service occupies other nodes than before."""
@@ -391,7 +407,9 @@ class Placement:
         """The services on this node that this one must be kept apart from, and which therefore block a move there."""
         others = set(self.rules.separate_services.get(self.rules.leader_of(sid), ()))
         others.update(*(self.rules.companions_by_leader[leader] for leader in self.rules.separate_leaders.get(sid, ())))
-        return sorted(other for other in others if node in self.nodes_of(other))
+        present = (other for other in others if node in self.nodes_of(other))
+        # Two services that have ended on the same node would otherwise keep each other from being recovered there.
+        return sorted(other for other in present if self._occupied[other].state != "recovery")
 
     def can_stay(self, sid: str, node: str) -> bool:
         """Whether the node is online, and no filter makes the service leave it."""

@@ -10,8 +10,9 @@ import pytest
 from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
-from hacore.documents.rules import NodeAffinity, Rule, StartOrder
+from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
 from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.explain.cluster_view import list_state_samples
 from hacore.explain.conditions import WarningCode, find_conditions
 from hacore.lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
 from hacore.lab.sim.faults.operation_checker import OperationChecker
@@ -20,6 +21,7 @@ from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.requests import STATE_DISK
 from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -377,6 +379,95 @@ def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
     assert WarningCode.MOVE_FAILED in {condition.code for condition in find_conditions(view)}
 
 
+def test_services_that_are_kept_apart_do_not_block_each_others_recovery() -> None:
+    cluster = CheckedCluster()
+    for name in ("n2", "n3"):
+        cluster.give(f"enable-node-maintenance {name}")
+    cluster.set_rules(apart=ResourceAffinity([APP, DB], "negative"))
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) == "recovery")
+    cluster.sim.boot("n1")
+    cluster.checker.check_availability()
+    assert (cluster.operator.is_running(APP), cluster.operator.service_state(DB)) == (True, "recovery")
+
+
+def test_no_service_goes_to_a_node_whose_maintenance_was_just_requested() -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(pin=NodeAffinity([APP], {"n1": 1}, strict=True))
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) == "recovery")
+    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
+    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) != "recovery")
+    assert cluster.operator.resources[APP].node == "n3"
+
+
+def test_history_names_the_rule_of_a_companion() -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"relocate {DB} n1")
+    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n1": 1}))
+    cluster.give(f"stop {DB} 5")
+    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n3": 1}))
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+
+
+def test_history_blames_no_refused_command_for_a_rebalancing() -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"relocate {DB} n1")
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.sim.nodes}})
+    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True, "rebalance_hold_rounds": 0})
+    cluster.give("relocate ct:none n2")
+    assert cluster.sim.nodes["n2"].running
+
+
+@pytest.mark.parametrize("how", ["shutdown", "reboot"])
+def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str) -> None:
+    cluster = CheckedCluster("vm:1")
+    cluster.sim.run(2)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.sim.nodes["n2"].is_defective = True
+    cluster.sim.shut_down("n2", how)
+    cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere("vm:1", "n2"))
+
+
+def test_warning_names_the_recovery_that_keeps_a_restarting_lrm_from_thawing() -> None:
+    cluster = CheckedCluster()
+    cluster.give("enable-node-maintenance n3")
+    cluster.set_rules(pin=NodeAffinity([DB], {"n3": 1}, strict=True), home=NodeAffinity([APP], {"n2": 1}))
+    cluster.give("fence n2")
+    cluster.settle()
+    cluster.sim.reload(cluster.sim.nodes["n2"])
+    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "freeze")
+    cluster.sim.services.crash("n2", APP, APP)
+    cluster.checker.check_availability()
+    assert cluster.operator.is_running(APP)
+
+
+def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> None:
+    cluster = CheckedCluster()
+    cluster.give(f"relocate {DB} n1")
+    cluster.sim.services.stuck.add(DB)
+    cluster.give(f"stop {DB} 5")
+    cluster.sim.reload(cluster.sim.nodes["n1"])
+    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "freeze")
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.checker.check_availability()
+    assert cluster.operator.is_running(APP)
+
+
+def test_old_checks_of_a_node_without_an_lrm_are_not_shown() -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(gateway=NodeCheck([APP], CheckOfNode("true")), pin=NodeAffinity([APP], {"n1": 1}))
+    cluster.sim.run(5)
+    cluster.sim.nodes["n1"].can_start_lrm = False
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.boot("n1")
+    cluster.sim.services.check_outcomes["n1", "gateway"] = "failed"
+    cluster.settle()
+    assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
+
+
 def test_operator_follows_the_warning_about_a_frozen_service() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
@@ -424,10 +515,50 @@ def test_endless_reboot_violates_availability() -> None:
         cluster.checker.check_availability()
 
 
-def test_return_to_a_node_in_maintenance_violates_calm() -> None:
-    tables = {**TABLES, "node": TABLES["node"].replace_rows({"node.unknown.maintenance": ()})}
-    with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on"):
-        reboot_in_maintenance(CheckedCluster(tables=tables))
+def test_stop_instead_of_a_drain_violates_calm() -> None:
+    row = SERVICE.copy_row("service.started.stop", guard=~WANT_STARTED | IN_MAINTENANCE)
+    cluster = CheckedCluster(tables={**TABLES, "service": SERVICE.replace_rows({row.id: (row,)})})
+    cluster.sim.run(2)
+    with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on n3, .* without a reason"):
+        cluster.give("enable-node-maintenance n3")
+
+
+def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.explain.observer._explain_move", lambda *_: "an operator requested it")
+    cluster = CheckedCluster()
+    cluster.sim.run(2)
+    with pytest.raises(ViolationError, match=r"Calm: .*n3 was in maintenance.* but the history has"):
+        cluster.give("enable-node-maintenance n3")
+
+
+def test_wrong_answer_of_why_waiting_violates_truth(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.explain.pending.find_obstacles", lambda *_: [])
+    cluster = CheckedCluster()
+    cluster.give("shutdown-cluster")
+    with pytest.raises(ViolationError, match=f"Truth: `why waiting` answers '{APP} waits for nothing"):
+        cluster.checker.check_truth()
+
+
+def test_outdated_metrics_violate_truth(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = CheckedCluster()
+    view = cluster.checker.read_view()
+    samples = list(list_state_samples(view.nodes, view.services))
+    monkeypatch.setattr("hacore.lab.sim.faults.operation_checker.list_state_samples", lambda *_: samples)
+    cluster.give(f"relocate {APP} n2")
+    with pytest.raises(ViolationError, match="Truth: the metric hacore_service_state"):
+        cluster.checker.check_truth()
+
+
+def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.manager.placement.capacity.Room._free", lambda *_: 0)
+    cluster = CheckedCluster()
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.sim.nodes}})
+    cluster.operator.configure(APP, Resource("n1", memory="2G"))
+    cluster.sim.power_off("n1", "power")
+    cluster.checker.check_availability()
+    cluster.operator.configure(APP, Resource("n1", memory="1G"))
+    with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
+        cluster.checker.check_availability()
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,9 @@ from hacore.api.traces import Explainer
 from hacore.cli import main
 from hacore.documents.schema import STATUS, Resource
 from hacore.errors import NotFoundError
-from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory, append, read_history
+from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory
 from hacore.explain.cluster_view import ClusterView
+from hacore.explain.history_store import append, read_history
 from hacore.explain.pending import explain_waiting
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import Answer, Question

@@ -10,7 +10,8 @@ import pytest
 
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.explain.cluster_history import MAX_BYTES, SERVICES, Entry, append, read_history
+from hacore.explain.cluster_history import MAX_BYTES, SERVICES, Entry
+from hacore.explain.history_store import append, read_history
 from hacore.explain.observer import DaemonObserver
 from hacore.protocol.requests import EmitEvent
 from hacore.reports import history_writer

@@ -17,9 +17,9 @@ from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_a
 
 from hacore.daemons.replica_runs import InspectReplica, check, require_current
 from hacore.documents.node_reports import ReplicaReport
-from hacore.drivers.stores import HIDDEN, HISTORY, Store, is_selected
+from hacore.drivers.stores import Store, is_selected
 from hacore.errors import RefusedError
-from hacore.protocol.requests import ABSENT, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.protocol.requests import ABSENT, HIDDEN, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.runtime.replica_claims import claim, run_on_store
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import StoreLocation, becomes_true, committed_revision, read_snapshot

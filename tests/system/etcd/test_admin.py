@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import SECRET_KEY
-from hacore.drivers.stores import HISTORY, StoreError
+from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd import EtcdStore
 from hacore.drivers.stores.etcd_admin import EtcdAdmin
-from hacore.protocol.requests import Committed, Snapshot
+from hacore.protocol.requests import HISTORY, Committed, Snapshot
 from tests.support.etcd.member import EtcdMember, free_port, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
 

@@ -10,9 +10,9 @@ from urllib.request import urlopen
 import pytest
 
 from hacore.daemons.crm import Crm
-from hacore.drivers.stores import HISTORY, etcd
+from hacore.drivers.stores import etcd
 from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Committed, Conflict, Unavailable
+from hacore.protocol.requests import HISTORY, Committed, Conflict, Unavailable
 from tests.support.etcd.cluster import call_member, wait_for
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, one_member, wait_for_answer
 

@@ -7,7 +7,7 @@ import pytest
 from hacore.api.events.explanations import explain_event, explain_present
 from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
 from hacore.api.store_access import connect_store
-from hacore.explain.cluster_history import read_history
+from hacore.explain.history_store import read_history
 from hacore.explain.timeline import Timeline
 from hacore.explain.why import Question
 from hacore.trace.reader import merge_traces, read_traces

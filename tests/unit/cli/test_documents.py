@@ -13,8 +13,8 @@ from click.testing import CliRunner
 
 from hacore.api.store_access import MAX_ATTEMPTS, read, update
 from hacore.cli import main
-from hacore.drivers.stores import HISTORY, StoreError
-from hacore.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.drivers.stores import StoreError
+from hacore.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from tests.support.other_user import needs_root
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 

@@ -18,7 +18,7 @@ from hacore.documents.checks import UNMONITORED
 from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.explain.cluster_history import ClusterHistory
-from hacore.explain.cluster_view import ClusterView
+from hacore.explain.cluster_view import ClusterView, list_state_samples
 from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
 from hacore.explain.pending import explain_waiting
 from hacore.manager.node_lifecycle import timing_key
@@ -235,7 +235,7 @@ def after_boot() -> ClusterView:
 def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None:
     status = build_status(view)
     assert status.warnings
-    assert ("hacore_service_running", [WEB], False) in metrics._state_samples(status)
+    assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
     assert request_progress(WEB, view.snapshot).done is None
     assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB, None).short
 

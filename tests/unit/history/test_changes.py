@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from hacore.drivers.stores import HISTORY
 from hacore.explain.cluster_history import CHANGES, MAX_BYTES
+from hacore.protocol.requests import HISTORY
 from tests.support.store_locations import read_snapshot
 from tests.unit.cli.conftest import cluster, populated_cluster
 from tests.unit.cli.fake_cluster import FakeCluster

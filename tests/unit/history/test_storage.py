@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.stores import HISTORY, Store
+from hacore.drivers.stores import Store
 from hacore.drivers.stores.encoding import encode_value
 from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.explain.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry, append, read_history
-from hacore.protocol.requests import JSON
+from hacore.explain.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry
+from hacore.explain.history_store import append, read_history
+from hacore.protocol.requests import HISTORY, JSON
 from hacore.trace.incident_files import DAYS_KEPT, LATEST_KEPT, copy_traces, find_copies
 from tests.support.store_locations import read_snapshot
 

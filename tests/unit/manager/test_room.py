@@ -112,6 +112,14 @@ def test_room_is_kept_for_a_service_of_higher_priority_whose_node_is_fenced_late
     assert cluster.shortages()["proc:low"].endswith("because services of higher priority come first")
 
 
+def test_no_room_is_kept_for_a_service_that_may_not_return_to_its_node() -> None:
+    cluster = SizedCluster(16, 0, 0)
+    cluster.rules["pin"] = NodeAffinity(["proc:high"], {"n2": 1}, strict=True)
+    cluster.add("proc:high", "n1", 12, "recovery", priority=9)
+    cluster.add("proc:low", "n1", 12, "recovery")
+    assert cluster.find("proc:high", "proc:low") == "recovery n1, started n1"
+
+
 def test_companions_must_fit_together() -> None:
     cluster = SizedCluster(64, 16, 24)
     cluster.rules["near"] = ResourceAffinity(["proc:a", "proc:c"], "positive")
@@ -123,12 +131,14 @@ def test_companions_must_fit_together() -> None:
     assert cluster.shortages().keys() == {"proc:a", "proc:c"}
 
 
-def test_running_companion_does_not_move_to_make_room() -> None:
+def test_running_companion_follows_to_a_node_with_room_for_both() -> None:
     cluster = SizedCluster(64, 8, 64)
     cluster.rules["near"] = ResourceAffinity(["proc:a", "vm:200"], "positive")
     cluster.resources["vm:200"].memory, cluster.static.nodes["n3"] = "56G", Capacity(16, 128 * GIB)
     cluster.add("proc:a", "n1", 12)
     cluster.fence("n1")
+    assert cluster.find("proc:a", "vm:200") == "started n3, migrate n2 n3"
+    cluster.static.nodes["n3"] = Capacity(16, 64 * GIB)
     assert cluster.find("proc:a", "vm:200") == "recovery n1, started n2"
 
 

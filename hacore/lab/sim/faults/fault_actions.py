@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
-from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, StartOrder
+from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.lab.sim.cluster_state import list_parts, name_part
 from hacore.lab.sim.mirror import Mirror
@@ -19,7 +19,6 @@ DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
 MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
 EXTRA_SIDS = ("ct:8", "ct:9")
-DRAWN_RULES = ("home", "order")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
@@ -73,7 +72,6 @@ class FaultActions:
         self.actions["replica_link"] = self._cut_replica_link
         self.actions["replica_disk"] = self._fail_replica_disk
         self.actions["replica_primary"] = self._lose_primary
-        self.actions["rules"] = self._set_rules
         self.actions["cluster_shutdown"] = self._shut_down_cluster
         self.actions["dead"] = partial(self._disable_node, self._destroy_node)
         self.actions["isolated"] = partial(self._disable_node, self._isolate_node)
@@ -87,16 +85,13 @@ class FaultActions:
         self._disabled_nodes: set[str] = set()
 
     def end_lasting_faults(self) -> None:
-        """Repair the hardware, and remove the rules that would keep a service from moving on a command."""
+        """Repair the hardware."""
         for name in self._disabled_nodes:
             node = self.sim.nodes[name]
             node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
             node.hanging.clear()
         self._disabled_nodes.clear()
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
-        rules = self.sim.store[RULES].value or {}
-        if not rules.keys().isdisjoint(DRAWN_RULES):
-            self.sim.write(RULES, {id_: rule for id_, rule in rules.items() if id_ not in DRAWN_RULES})
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
         """Inject a lasting fault, unless it would hit the last healthy node."""
@@ -140,19 +135,9 @@ class FaultActions:
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = True, False
         return f"{sid} can no longer be stopped or moved"
 
-    def _set_rules(self) -> str:
-        """Let one service prefer a node, and start only after another one."""
-        if len(sids := sorted(self.operator.resources.keys() - EXTRA_SIDS)) <= 1:
-            return ""
-        (later, earlier), node = self.rng.sample(sids, 2), self._pick_node()
-        drawn = {"home": NodeAffinity([later], {node: 1}), "order": StartOrder([later], [earlier], strict=True)}
-        self.sim.write(RULES, (self.sim.store[RULES].value or {}) | dump(drawn))
-        self.has_lasting_faults = True
-        return f"an operator lets {later} prefer {node}, and start after {earlier}"
-
     def _shut_down_cluster(self) -> str:
         self.has_lasting_faults = True
-        return self._give_command("shutdown-cluster")
+        return self._give_command(self.rng.choice(["shutdown-cluster", "resume-cluster"]))
 
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()
@@ -394,8 +379,8 @@ class FaultActions:
     def _provide_mirror(self) -> Mirror | None:
         """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
         mirrors = self.sim.replicas.mirrors
-        if not mirrors and len(self.sim.nodes) > 1:
-            first, second = self.rng.sample(sorted(self.sim.nodes), 2)
+        if not mirrors and len(self.operator.members) > 1:
+            first, second = self.rng.sample(sorted(self.operator.members), 2)
             self.sim.replicas.add_mirror(MIRROR_NAME, first, second)
             self.operator.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
         return next(iter(mirrors.values()), None)
@@ -464,6 +449,8 @@ class FaultActions:
         """Add a service, which may already be running, or move or remove a stopped one."""
         sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
         rare = self.rng.random() < COIN_FLIP
+        if node not in self.operator.members:
+            return ""
         if sid not in self.operator.resources:
             if (
                 not self.operator.find_nodes(sid)

@@ -17,9 +17,9 @@ from math import inf
 from random import Random
 from typing import Any
 
-from hacore.documents.schema import SETTINGS, SHUTDOWN_POLICIES, STATUS
-from hacore.lab.sim.faults.fault_actions import FaultActions
+from hacore.documents.schema import SHUTDOWN_POLICIES, STATUS
 from hacore.lab.sim.faults.operation_checker import OperationChecker
+from hacore.lab.sim.faults.workload import Workload
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.lab.sim.node_state import SimProcess
 from hacore.lab.sim.simulator import Simulator
@@ -27,12 +27,18 @@ from hacore.lab.sim.skip_idle import advance
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.requests import Request, Transact
+from hacore.protocol.requests import Request, RowFired, Transact
 
 FAULT_KIND_PROBABILITY = 0.45
 """The probability that a kind of fault occurs in a fault phase."""
 ALL_KINDS = "all"
 """In place of a kind: each fault phase draws from all kinds, not only from the default ones."""
+ALL_KINDS_PROBABILITIES = (0.1, 0.25, FAULT_KIND_PROBABILITY)
+"""Each such phase draws one for its faults and commands. With many kinds, few nodes would be left to choose from."""
+PAIR_KINDS = ("pause_node", "kill", "cut", "lost_answers", "power", "shutdown", "update", "maintenance", "dead")
+"""The kinds from which the faults of a :class:`FaultPair` are drawn. Each hits one node."""
+PAIR_GAPS_S = (0.05, 1.0, 15.0)
+"""The longest time between these two faults; each pair draws one."""
 PAUSE_RATES = (0, 0, 0.0005, 0.002, 0.01)
 """The probability of a pause before each request; each fault phase draws one."""
 KILL_RATES = (0, 0, 0, 0.0005)
@@ -89,6 +95,16 @@ class ProcessFaultSchedule:
     """The number of the request before which the next fault is injected."""
 
 
+@dataclass
+class FaultPair:
+    """Two faults in a row: the first when a rare row fires, the second when that row fires again, or soon after."""
+
+    name: str
+    rng: Random
+    row: str = ""
+    """Empty until the first fault."""
+
+
 class FaultRun:
     """A simulated cluster with random faults. The same arguments give the same run, event by event.
 
@@ -136,16 +152,18 @@ class FaultRun:
                 idle_s = min(idle_s, end_s - sim.now)
                 advance(sim, idle_s)
                 if converge:
-                    self._check_after_faults(idle_s)
+                    self._check_after_faults()
                 if sim.now >= end_s:
                     return sim
         except (ViolationError, ConvergenceError) as problem:
             problem.add_note(sim.format_log())
             raise
 
-    def _check_after_faults(self, idle_s: float) -> None:
+    def _check_after_faults(self) -> None:
         """Check the cluster as the faults have left it, and after an operator has repaired everything."""
-        if self.checks_operation and (self.injector.has_lasting_faults or idle_s >= self.operation.limit_s):
+        if self.checks_operation:
+            if self.injector.has_lasting_faults:
+                advance(self.sim, MAX_OFF_TIME_S)  # a node that is about to return must count
             self.operation.check_availability()
         self.injector.check_convergence()
         if self.checks_operation:
@@ -169,18 +187,22 @@ def _is_master_write(request: Transact) -> bool:
     return any(key == STATUS or key.startswith(agent_lock_key("")) for key in request.writes)
 
 
-class FaultInjector(FaultActions):
+class FaultInjector(Workload):
     """Injects random faults of randomly selected kinds, all determined by the simulator's seed."""
 
     def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
         super().__init__(sim, Random(f"{sim.seed}"))
         self.fault_kinds, self.keep, self.faults = fault_kinds, keep, list[Fault]()
-        self.active_kinds: Sequence[str] = ()
-        self.pause_rate = self.kill_rate = self.fault_interval_s = self.phase_end_s = 0.0
+        self.pause_rate = self.kill_rate = self.fault_interval_s = 0.0
         self._phases = self._fault_count = 0
         self._schedules: dict[int, ProcessFaultSchedule] = {}
         """By the number of the process."""
         self._process_starts: Counter[str] = Counter()
+        self.actions["pair"] = self._prepare_pair
+        self._pair: FaultPair | None = None
+        self._row_counts: Counter[str] = Counter()
+        self._victim = ""
+        """The node that a fault of a pair hits."""
         sim.max_off_time_s = MAX_OFF_TIME_S
 
     # ---------------------------------------------------------------------------------------------------- fault phase
@@ -198,10 +220,14 @@ class FaultInjector(FaultActions):
         )
         fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
         declaration = {} if _declares_single_services(sim.seed) else {"if_isolated": "kill"}
-        sim.write(SETTINGS, {"shutdown_policy": rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration})
+        self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
         self.phase_end_s = sim.now + duration_s
         self._schedules.clear()
         sim.before_request = self._before_request
+        for kind, action in self.features.items():
+            if kind in self.active_kinds:
+                name = f"{kind} {self._phases}"
+                self._inject(name, Random(f"{sim.seed} {name}"), action)
         self._schedule_next()
         if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
             name = f"clone {self._phases}"
@@ -211,13 +237,17 @@ class FaultInjector(FaultActions):
     def _draw_kinds(self, rng: Random) -> Sequence[str]:
         if self.fault_kinds and ALL_KINDS not in self.fault_kinds:
             return self.fault_kinds
-        kinds = list(self.actions) if self.fault_kinds else self.default_kinds
-        return [name for name in kinds if rng.random() < FAULT_KIND_PROBABILITY] or kinds
+        chances = dict.fromkeys(self.default_kinds, FAULT_KIND_PROBABILITY)
+        if self.fault_kinds:
+            chances = dict.fromkeys(self.actions, rng.choice(ALL_KINDS_PROBABILITIES))
+            chances |= dict.fromkeys(self.features, FAULT_KIND_PROBABILITY)
+        return [kind for kind, chance in chances.items() if rng.random() < chance] or list(chances)
 
     def stop_faults(self) -> None:
         """Inject no further faults. Current faults last until their end."""
         self.sim.before_request = lambda _, __: None
         self.sim.slow_call_probability = self.writer_pause_s = 0.0
+        self._pair = None
 
     def _schedule_next(self) -> None:
         self._fault_count += 1
@@ -245,6 +275,10 @@ class FaultInjector(FaultActions):
         if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
             self.sim.pause(root, self.writer_pause_s)
             self.writer_pause_s = 0.0
+        if type(request) is RowFired and "pair" in self.active_kinds:
+            self._follow_row(request.row, root.node.name)
+            for decision in request.decisions:
+                self._follow_row(decision.row, root.node.name, decision.subject)
         schedule = self._schedules.get(root.number)
         if schedule is None:
             schedule = self._schedules[root.number] = self._make_schedule(f"{root.node.name}/{root.kind}")
@@ -267,6 +301,41 @@ class FaultInjector(FaultActions):
         """Return the number of the request before which the next fault is injected."""
         rate = self.pause_rate + self.kill_rate
         return schedule.requests + 1 + int(schedule.rng.expovariate(rate)) if rate else inf
+
+    # ---------------------------------------------------------------------------------------------- pairs of faults
+
+    def _prepare_pair(self) -> str:
+        if self._pair:
+            return ""
+        self._pair = FaultPair(str(self._fault_count), self.rng)
+        return "two faults wait for a rare row"
+
+    def _follow_row(self, row: str, actor: str, subject: str = "") -> None:
+        """Count a row, and inject a fault of the pair if it is due, on a node that the row concerns."""
+        self._row_counts[row] += 1
+        if (pair := self._pair) is None:
+            return
+        is_due = row == pair.row if pair.row else pair.rng.random() < (1 + self._row_counts[row]) ** -3
+        if is_due:
+            record = self.operator.status.get("services", {}).get(subject, {})
+            nodes = self.sim.nodes.keys() & {actor, subject, record.get("node"), record.get("target")}
+            self._inject_paired(pair, row, sorted(nodes))
+
+    def _inject_paired(self, pair: FaultPair, row: str, nodes: Sequence[str]) -> None:
+        if pair is not self._pair:
+            return
+        if pair.row:
+            name, self._pair = f"{pair.name} second", None
+        else:
+            name, pair.row = f"{pair.name} first", row
+            gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
+            self.sim.schedule(gap_s, partial(self._inject_paired, pair, row, nodes))
+        self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
+        self._inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
+        self._victim = ""
+
+    def _pick_node(self) -> str:
+        return self._victim or super()._pick_node()
 
     # -------------------------------------------------------------------------------------------------- convergence
 
@@ -297,7 +366,7 @@ class FaultInjector(FaultActions):
             node.autostart.clear()
             for process in list(node.daemons.values()):
                 sim.resume(process)
-        sim.write(SETTINGS, {})
+        self.reset_settings()
         for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
             self._await_convergence()
             advance(sim, 2 * sim.timing.failover_with_master_s)
@@ -366,6 +435,8 @@ class FaultInjector(FaultActions):
                 return f"{sid} has a second copy on {copies}"
             if resource.state != "started":
                 return f"{sid} has the requested state {resource.state}"
+        if outdated := self.sim.list_outdated_timings():
+            return f"{outdated} use an old timing"
         states = operator.status.get("nodes", {})
         unexpected = {name: state for name, state in states.items() if state != "online"}
         return f"node states {unexpected}" if unexpected or not states else self.sim.replicas.find_problem()

@@ -1,40 +1,58 @@
 """Check that a simulated cluster serves its operators: the properties Truth, Availability and Calm.
 
 Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
-the simulated machines with the :class:`ClusterView`, from which ``status``, ``why waiting`` and the metrics derive.
+the simulated machines with ``status``, ``why waiting`` and the metrics.
 Calm is checked for each decision of a master, against the documents that this master has read.
+
+Rules and memory are interpreted here once more, because the code of placement must not judge itself.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from typing import Any
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from itertools import product
+from typing import Any, TypeVar
 
-from hacore.documents.node_reports import read_current
-from hacore.documents.rules import compile_rules, rules_of
+from hacore.documents.node_reports import describe_defects, read_current
+from hacore.documents.rules import (
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    rules_of,
+)
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
     STATUS,
     ServiceRecord,
+    Status,
+    admitted_of,
     commands_of,
     lrm_of,
-    members_of,
+    parse_memory,
     resources_of,
     settings_of,
+    static_stats_of,
     status_of,
 )
-from hacore.explain.cluster_view import ClusterView
-from hacore.explain.conditions import Condition, Subject, WarningCode, find_conditions
+from hacore.explain.cluster_history import ClusterHistory, Entry
+from hacore.explain.cluster_view import ClusterView, list_state_samples
+from hacore.explain.conditions import OFFLINE_STATES, Condition, Subject, WarningCode, find_conditions
+from hacore.explain.observer import MasterTransaction
+from hacore.explain.pending import explain_waiting
+from hacore.explain.wording import describe_entry
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.skip_idle import advance
+from hacore.lab.sim.skip_idle import advance, state_fingerprint
 from hacore.manager.dry_run import with_documents
 from hacore.manager.node_checks import read_checks
-from hacore.manager.start_order import start_orders_of
 from hacore.protocol import properties
-from hacore.protocol.requests import Committed, Request, Snapshot
+from hacore.protocol.requests import Committed, Request, RowDecision, RowFired, Snapshot
 
 NEEDS_OPERATOR = frozenset(
     {
@@ -56,6 +74,68 @@ MAX_REMEDIES = 8
 """How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
 MAX_LAG_S = 10
 """How long a statement may lag behind a cluster that never becomes idle, because it repeats a stop."""
+DISTURBED_STATES = frozenset({"request_stop", "relocate", "migrate"})
+
+R = TypeVar("R", bound=Rule)
+
+
+class WrittenRules:
+    """What the enabled rules mean for a service. All of them must be feasible."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._rules = {id_: rule for id_, rule in rules_of(snapshot).items() if not rule.disable}
+
+    def select(self, kind: type[R], sids: set[str]) -> dict[str, R]:
+        """Return the rules of this type about any of the services."""
+        return {id_: it for id_, it in self._rules.items() if isinstance(it, kind) and sids.intersection(it.resources)}
+
+    def _find_related(self, sids: set[str], affinity: str) -> set[str]:
+        rules = self.select(ResourceAffinity, sids).values()
+        return {sid for rule in rules if rule.affinity == affinity for sid in rule.resources} - sids
+
+    def find_companions(self, sid: str) -> set[str]:
+        """Return the service, and those that must be on its node."""
+        companions = {sid}
+        while further := self._find_related(companions, "positive"):
+            companions |= further
+        return companions
+
+    def find_rivals(self, sid: str) -> set[str]:
+        """Return the services that must not be on the node of this one."""
+        return set().union(*map(self.find_companions, self._find_related(self.find_companions(sid), "negative")))
+
+    def list_prerequisites(self, sid: str) -> list[str]:
+        return [earlier for rule in self.select(StartOrder, {sid}).values() if rule.strict for earlier in rule.after]
+
+    def allows(self, sid: str, node: str) -> bool:
+        return not any(self.find_broken(sid, node))
+
+    def find_broken(self, sid: str, node: str, *placements: Status) -> Iterator[str]:
+        """Yield the rules that forbid the node, always or in one of these placements of the other services."""
+        companions = self.find_companions(sid)
+        for id_, affinity in self.select(NodeAffinity, companions).items():
+            if affinity.strict and node not in affinity.nodes:
+                yield id_
+        for id_, avoidance in self.select(NodeAvoidance, companions).items():
+            if avoidance.strict and node in avoidance.nodes:
+                yield id_
+        places = {(other, it.target or it.node) for status in placements for other, it in status.services.items()}
+        sources = {(other, it.node) for status in placements for other, it in status.services.items()}
+        is_broken = {
+            "positive": any(other in companions - {sid} and place != node for other, place in places),
+            "negative": any((rival, node) in places | sources for rival in self.find_rivals(sid)),
+        }
+        yield from (id_ for id_, rule in self.select(ResourceAffinity, companions).items() if is_broken[rule.affinity])
+
+    def find_preferring(self, sid: str, source: str, target: str) -> Iterator[str]:
+        """Yield the rules by which the target is better than the source."""
+        companions = self.find_companions(sid)
+        for id_, affinity in self.select(NodeAffinity, companions).items():
+            if affinity.nodes.get(target, -1) > affinity.nodes.get(source, -1):
+                yield id_
+        for id_, avoidance in self.select(NodeAvoidance, companions).items():
+            if source in avoidance.nodes and target not in avoidance.nodes:
+                yield id_
 
 
 class OperationChecker:
@@ -63,6 +143,8 @@ class OperationChecker:
 
     def __init__(self, sim: Simulator, limit_s: float) -> None:
         self.sim, self.limit_s, self.operator = sim, limit_s, Operator(sim)
+        self._rows: dict[Node, Sequence[RowDecision]] = {}
+        """The rows of the last decision of each node's CRM."""
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -85,8 +167,10 @@ class OperationChecker:
         if view.needs_master and not view.has_master:
             return  # all states are shown as the last known ones
         for name, node in self.sim.nodes.items():
-            if view.is_online(name) and not (node.powered and self.sim.can_reach_store(node)):
+            if view.is_online(name) and not self._is_connected(node):
                 yield f"{name} is shown as {view.nodes[name].state}, but is off or cut off"
+            if view.get_node_state(name) in OFFLINE_STATES and self._is_healthy(node):
+                yield f"{name} is shown as {view.nodes[name].state}, but works"
         for sid, service in view.services.items():
             nodes = self.operator.find_nodes(sid)
             if service.running and service.node not in nodes:
@@ -95,13 +179,51 @@ class OperationChecker:
                 yield f"{sid} is shown as {service.state}, but runs on {nodes}"
             if service.requested == "started" and not nodes and not _list_warnings(view, sid):
                 yield f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
+            answer = explain_waiting(view, ClusterHistory(), sid, None).short
+            if not self._is_true_answer(sid, answer):
+                yield f"`why waiting` answers '{answer}', but {sid} runs on {nodes}"
+        for metric, labels, value in list_state_samples(view.nodes, view.services):
+            if not self._is_true_sample(view, metric, labels, value):
+                yield f"the metric {metric}{labels} is {value:g}"
+
+    def _is_true_answer(self, sid: str, answer: str) -> bool:
+        """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
+        nodes, resource = self.operator.find_nodes(sid), self.operator.resources.get(sid)
+        if "waits for nothing" not in answer or resource is None or resource.state == "ignored":
+            return True
+        return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
+
+    def _is_true_sample(self, view: ClusterView, metric: str, labels: Sequence[str], value: float) -> bool:
+        match metric, *labels:
+            case "hacore_node_state", node, ("online" | "maintenance"):
+                return self._is_connected(self.sim.nodes[node])
+            case "hacore_node_check_passing", node, check:
+                # No document shows that an LRM is missing until a service waits for it.
+                is_unnoticed = not (self.sim.nodes[node].can_start_lrm or describe_defects(view.snapshot, node))
+                return not value or self._passes(node, check) or is_unnoticed
+            case "hacore_service_state", sid, node, "started":
+                return self.operator.find_nodes(sid) in ([], [node])
+            case "hacore_service_running", sid:
+                return not value or bool(self.operator.find_nodes(sid))
+            case "hacore_service_health", sid, "healthy":
+                return bool(self.operator.find_nodes(sid))
+        return True
+
+    def _is_connected(self, node: Node) -> bool:
+        return node.powered and self.sim.can_reach_store(node)
+
+    def _is_healthy(self, node: Node) -> bool:
+        return self._is_connected(node) and node.can_work and not node.shutdown_kind
+
+    def _passes(self, node: str, check: str) -> bool:
+        return self.sim.services.check_outcomes.get((node, check), "passed") == "passed"
 
     # ------------------------------------------------------------------------------------------------ availability
 
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
         for remedies_left in range(MAX_REMEDIES, -1, -1):
-            advance(self.sim, self.limit_s)
+            self._await_reaction()
             self.check_truth()
             view = self.read_view()
             if not (down := [sid for sid in view.services if self._is_needlessly_down(view, sid)]):
@@ -113,20 +235,38 @@ class OperationChecker:
         text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         self.sim.checker.fail(properties.AVAILABILITY, text)
 
+    def _await_reaction(self) -> None:
+        """Run for ``limit_s``, or until nothing changes, the status is true, and hacore has no service to start."""
+        end_s = self.sim.now + self.limit_s
+        while self.sim.now < end_s:
+            before = state_fingerprint(self.sim)
+            self.sim.run(self.sim.timing.monitor_s)
+            if state_fingerprint(self.sim) != before or any(self._find_untruths(view := self.read_view())):
+                continue
+            is_halted = view.has_master and (view.manager.disarm or view.manager.shutdown)
+            if is_halted or not any(self._is_needlessly_down(view, sid) for sid in view.services):
+                return
+            advance(self.sim, end_s - self.sim.now)
+
     def _is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
         if view.services[sid].requested != "started" or self.operator.find_nodes(sid):
             return False
-        orders = [rule for rule in start_orders_of(view.snapshot) if rule.strict and sid in rule.resources]
-        if not all(view.services[other].running for rule in orders for other in rule.after if other in view.services):
+        if not all(map(self.operator.is_running, WrittenRules(view.snapshot).list_prerequisites(sid))):
             return False
-        return any(self._could_run(view, sid, node) for node in self.sim.nodes.values())
+        return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
-        is_healthy = node.powered and node.can_work and self.sim.can_reach_store(node) and not node.shutdown_kind
-        names = view.manager.replicas.get(sid, ())
-        has_data = all(node.name in (read_current(view.snapshot, name) or ()) for name in names)
-        is_allowed = view.rules.allows(sid, node.name) and node.name not in view.manager.maintenance
-        return is_healthy and has_data and is_allowed
+        """Whether the service and its companions could run on the node, if no other service makes way."""
+        rules, name = WrittenRules(view.snapshot), node.name
+        companions = rules.find_companions(sid)
+        replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
+        has_data = all(name in (read_current(view.snapshot, replica) or ()) for replica in replicas)
+        is_allowed = rules.allows(sid, name) and name not in view.manager.maintenance
+        passes_checks = all(self._passes(name, check) for check in rules.select(NodeCheck, companions))
+        occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
+        wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
+        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
+        return self._is_healthy(node) and has_data and is_allowed and passes_checks and has_place
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
@@ -149,7 +289,7 @@ class OperationChecker:
             case "set", sid, "--state", state:
                 sim.services.stuck.discard(sid)  # the warning asks to fix the cause first
                 operator.request(sid, state)
-                advance(sim, self.limit_s)
+                advance(sim, sim.timing.failover_with_master_s)
                 operator.request(sid, "started")
             case "remove", sid, "--leave-running":
                 self._add_elsewhere(sid)
@@ -169,16 +309,29 @@ class OperationChecker:
     # -------------------------------------------------------------------------------------------------------- calm
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
-        """Check each running service that a master's decision stops or moves."""
-        if type(answer) is not Committed or STATUS not in (writes := getattr(request, "writes", {})):
-            return
-        seen: Snapshot = process.machine.snapshot
-        old, new = (seen[STATUS].value or {}).get("services", {}), writes[STATUS].get("services", {})
+        """Follow the decisions of masters."""
+        if type(request) is RowFired and request.decisions:
+            self._rows[process.node] = request.decisions
+        elif type(answer) is Committed and STATUS in (writes := getattr(request, "writes", {})):
+            rows = self._rows.pop(process.node, ())
+            self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
+
+    def _check_decision(self, decision: MasterTransaction) -> None:
+        """Check that each running service that is stopped or moved has a reason, and that the history names it."""
+        old, new = (decision.seen[STATUS].value or {}).get("services", {}), decision.status.get("services", {})
         for sid, record in old.items():
-            is_disturbed = sid in new and new[sid]["state"] in {"request_stop", "relocate", "migrate"}
-            if record.get("running") and is_disturbed and not _has_reason(seen, with_documents(seen, writes), sid):
-                text = f"{sid} ran on {record['node']}, and is in state {new[sid]['state']} without a reason"
-                self.sim.checker.fail(properties.CALM, text)
+            if not (record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES):
+                continue
+            change = f"{sid} ran on {record['node']}, and is in state {new[sid]['state']}"
+            status = status_of(with_documents(decision.seen, {STATUS: decision.status}))
+            if not (reasons := list(_find_reasons(decision.seen, status, sid))):
+                self.sim.checker.fail(properties.CALM, f"{change} without a reason")
+            entries = decision.describe(Entry(0, status.master, ""), {})
+            history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
+            if not any(reason in history for reason in reasons):
+                self.sim.checker.fail(
+                    properties.CALM, f"{change} for one of {reasons}, but the history has '{history}'"
+                )
 
     def on_daemon_started(self, process: SimProcess) -> None:
         """Ignore the event."""
@@ -198,23 +351,60 @@ def _list_warnings(view: ClusterView, sid: str) -> list[Condition]:
     ]
 
 
-def _has_reason(before: Snapshot, after: Snapshot, sid: str) -> bool:
-    """Whether a command, a fault or a rule justifies that the running service is stopped or moved."""
-    old, status = status_of(before).services[sid], status_of(after)
-    lrm, rules = lrm_of(before, old.node), compile_rules(rules_of(before), members_of(before))
-    named = {word for command in commands_of(before).queue for word in command.text.split()}
-    is_commanded = not named.isdisjoint(rules.companions(sid)) or resources_of(before)[sid].state != "started"
-    is_drained = old.node in {*status_of(before).maintenance, *status.maintenance} or lrm.mode == "maintenance"
-    has_failed = lrm.results.get(old.request_id) != "success" or read_checks(before).find_failed(sid, old.node)
-    if is_commanded or status.shutdown or is_drained or has_failed or not rules.allows(sid, old.node):
+def _holds_place(record: ServiceRecord, node: str) -> bool:
+    """Whether the service may run on the node, or start there without another decision of the master."""
+    return record.state not in NOT_RUNNING_STATES and node in {record.node, record.target}
+
+
+def _has_room(view: ClusterView, node: str, present: Collection[str], added: Collection[str]) -> bool:
+    memory = Counter({sid: parse_memory(resource.memory or "0") for sid, resource in view.resources.items()})
+    size, needed = static_stats_of(view.snapshot).nodes.get(node), sum(memory[sid] for sid in added)
+    if size is None or not needed:
         return True
-    is_wanted = sid in rules.affected_services or settings_of(before).rebalance or bool(old.maintenance_node)
-    return is_wanted and _can_resume(before, sid, status.services[sid])
+    return needed + sum(memory[sid] for sid in present) <= size.maxmem * settings_of(view.snapshot).memory_ratio
 
 
-def _can_resume(snapshot: Snapshot, sid: str, record: ServiceRecord) -> bool:
-    """Whether the service will run and stay on the target of its move, as far as the documents show."""
-    status, resources = status_of(snapshot), resources_of(snapshot)
-    orders = [rule for rule in start_orders_of(snapshot) if rule.strict and sid in rule.resources]
-    is_cleared = all(it in resources and resources[it].state == "started" for rule in orders for it in rule.after)
-    return is_cleared and record.target not in status.maintenance
+def _is_in_conflict(view: ClusterView, sid: str) -> bool:
+    """Whether another service is configured to use the service's device, or may have been started with it."""
+    configs = [resource.config for other, resource in view.resources.items() if other != sid]
+    for other, admitted in admitted_of(view.snapshot).items():
+        if other != sid:
+            configs += [admitted.config, *admitted.earlier_configs]
+    return "device" in view.resources[sid].config and view.resources[sid].config in configs
+
+
+def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
+    """Yield each command, fault or rule that justifies the stop or move in ``status``, in the words of the history."""
+    old, new, rules = status_of(before).services[sid], status.services[sid], WrittenRules(before)
+    lrm, resources = lrm_of(before, old.node), resources_of(before)
+    commands = {tuple(command.text.split()[:2]) for command in commands_of(before).queue}
+    if new.state == "request_stop":
+        if ("stop", sid) in commands or resources[sid].state != "started":
+            yield "an operator"
+        if status.shutdown:
+            yield "the cluster was shut down"
+        return
+    if new.target in status.maintenance:
+        return  # it would have to leave again
+    if not commands.isdisjoint(product(("migrate", "relocate"), rules.find_companions(sid))):
+        yield "an operator"
+    if old.node in {*status_of(before).maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
+        yield f"{old.node} was in maintenance"
+    if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
+        yield f"failed on {old.node}"
+    yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
+    yield from (f"rule {id_}:" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
+    can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
+    if can_resume:
+        yield from _find_optional_reasons(before, sid, new.target)
+
+
+def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[str]:
+    """Yield why the service is better placed on the target, although it could stay."""
+    rules, records, resource = WrittenRules(before), status_of(before).services, resources_of(before)[sid]
+    if settings_of(before).rebalance and resource.rebalance:
+        yield "evened out the load"
+    if any(records[it].maintenance_node == target for it in rules.find_companions(sid) & records.keys()):
+        yield f"the maintenance of {target} ended"
+    if resource.failback:
+        yield from (f"rule {id_}:" for id_ in rules.find_preferring(sid, records[sid].node, target))

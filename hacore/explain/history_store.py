@@ -1,4 +1,7 @@
-"""Record the changes of operators: when, on which host, by which user, and the difference without secrets."""
+"""Read the history from the store, and append to it.
+
+The changes of operators are recorded here: when, on which host, by which user, and the difference without secrets.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,12 @@ import logging
 import os
 import pwd
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import fields, replace
 
 from hacore.documents.redaction import MASK, hide_document
@@ -28,14 +32,86 @@ from hacore.documents.schema import (
 )
 from hacore.documents.validation import valid_value
 from hacore.drivers.stores import Store, StoreError
-from hacore.explain.cluster_history import CHANGES, Entry, append, shorten
+from hacore.drivers.stores.encoding import encode_value
+from hacore.errors import StoreUnavailableError
+from hacore.explain.cluster_history import (
+    CHANGES,
+    MAX_BYTES,
+    ClusterHistory,
+    Entry,
+    TimeOfDay,
+    select_dropped,
+    shorten,
+    sort_entries,
+)
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
 
+MAX_ATTEMPTS = 100
+"""How often a write is tried. A conflict means that another writer succeeded."""
 MAX_DIFFERENCES = 20
 """How many values of one change are recorded."""
 BOOKKEEPING_FIELDS = frozenset({"version", "searched_version", "proposed_config", "proposal_id"})
 """The fields of a service that commands write for the daemons."""
+
+
+class _Document(msgspec.Struct):
+    entries: list[JSON] = []
+    dropped_until_s: TimeOfDay = 0.0
+    """The time of the latest entry that was dropped."""
+
+
+def read_history(store: Store) -> ClusterHistory:
+    """Return the history. Raises StoreError."""
+    snapshot = _read(store, HISTORY)
+    documents = {key: _parse(snapshot[key].value) for key in MAX_BYTES}
+    found = (entry for entries, _ in documents.values() for entry in entries)
+    return ClusterHistory(sort_entries(found), {key: until_s for key, (_, until_s) in documents.items() if until_s})
+
+
+def append(store: Store, key: str, new: Sequence[Entry]) -> None:
+    """Append entries to the document ``key``, unless it has them: so this may be repeated. Raises StoreError."""
+    for _ in range(MAX_ATTEMPTS):
+        seen = _read(store, key)[key]
+        entries, dropped_until_s = _parse(seen.value)
+        known = set(map(msgspec.json.encode, entries))
+        entries += [entry for entry in new if msgspec.json.encode(entry) not in known]
+        answer = store.transact({key: seen.revision}, {key: _dump_bounded(key, entries, dropped_until_s)})
+        if isinstance(answer, Committed):
+            return
+        if isinstance(answer, Unavailable):
+            raise StoreUnavailableError(f"the store did not answer: {answer.reason}")
+    raise StoreUnavailableError(f"'{key}' was changed by others {MAX_ATTEMPTS} times in a row")
+
+
+def _read(store: Store, prefix: str) -> Snapshot:
+    answer = store.read((prefix,))
+    if isinstance(answer, Unavailable):
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}")
+    return answer
+
+
+def _parse(value: JSON) -> tuple[list[Entry], float]:
+    """Return the valid entries of a document, and the time of the latest dropped one."""
+    document, entries = _Document(), []
+    with suppress(msgspec.ValidationError):
+        document = msgspec.convert(value, _Document)
+    for raw in document.entries:
+        with suppress(msgspec.ValidationError):
+            entries.append(msgspec.convert(raw, Entry))
+    return entries, document.dropped_until_s
+
+
+def _dump_bounded(key: str, entries: Sequence[Entry], dropped_until_s: float) -> JSON:
+    values = msgspec.json.decode(msgspec.json.encode(entries))
+    dropped = select_dropped(entries, [len(encode_value(key, value)) + 1 for value in values], MAX_BYTES[key])
+    return {
+        "entries": [value for index, value in enumerate(values) if index not in dropped],
+        "dropped_until_s": max([dropped_until_s, *(entries[index].at_s for index in dropped)]),
+    }
+
+
+# ------------------------------------------------------------------------------------------------- changes of operators
 
 
 def commit_change(
