@@ -300,7 +300,8 @@ class Room:
         self.used.subtract(dict.fromkeys(old, self.budget.memory[sid]))
         self.used.update(dict.fromkeys(new, self.budget.memory[sid]))
         is_placed = record is None or record.state in _STATES_WITHOUT_RECOVERY or not self._online.isdisjoint(new)
-        if record and sid in self.budget.wanted and not is_placed:
+        awaits_own_node = record is not None and record.state == "new" and record.node not in self._online
+        if record and sid in self.budget.wanted and not (is_placed or awaits_own_node):
             waiting[sid] = "" if record.state == "recovery" else record.node
         return (old, waited_on) != (new, waiting.get(sid))
 

@@ -120,6 +120,14 @@ def test_no_room_is_kept_for_a_service_that_may_not_return_to_its_node() -> None
     assert cluster.find("proc:high", "proc:low") == "recovery n1, started n1"
 
 
+def test_no_room_is_kept_for_a_new_service_that_waits_for_its_lost_node() -> None:
+    cluster = SizedCluster(64, 16, 0)
+    cluster.add("proc:high", "n1", 12, "new", priority=9)
+    cluster.add("proc:low", "n1", 12)
+    cluster.fence("n1")
+    assert cluster.find("proc:high", "proc:low") == "new n1, started n2"
+
+
 def test_companions_must_fit_together() -> None:
     cluster = SizedCluster(64, 16, 24)
     cluster.rules["near"] = ResourceAffinity(["proc:a", "proc:c"], "positive")
