@@ -148,7 +148,7 @@ def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
     assert result.exit_code == 0, result.stdout
     assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
     refused = run("faults", "--kind", "flood")
-    assert (refused.exit_code, "(known: all, cluster_shutdown, configure, " in refused.stderr) == (2, True)
+    assert (refused.exit_code, "(known: all, apart, apply, avoid, " in refused.stderr) == (2, True)
 
 
 def test_idle_time_is_reported_separately() -> None:
