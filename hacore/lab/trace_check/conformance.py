@@ -215,7 +215,8 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "WRITE_CHANGES": _writes_changes,
     "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
     "HEARTBEAT": lambda node, writes: (
-        writes.keys() - {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"defects/{node}", expiry_key(node)}
+        writes.keys()
+        - {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"defects/{node}", f"hangs/{node}", expiry_key(node)}
         == {heartbeat_key(node)}
     ),
 }
