@@ -173,6 +173,7 @@ class Cluster(StoreConnection):
     stop = edits.stop
     migrate = control.migrate
     relocate = control.relocate
+    cancel_migration = control.cancel_migration
 
     enable_maintenance = control.enable_maintenance
     disable_maintenance = control.disable_maintenance

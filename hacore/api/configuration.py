@@ -475,7 +475,8 @@ def check_new_service(
     except ServiceError:
         pass  # the service may not be installed here, and each start checks again
     lack = find_missing(home, node, {sid: resource.config}).get(sid)
-    texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: lack and describe_doubtful_start(node, lack)}
+    doubt = describe_doubtful_start(node, lack) if lack else ""
+    texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: doubt}
     return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
 
 

@@ -141,9 +141,15 @@ def migrate(cluster: StoreConnection, sid: str, node: str) -> Operation:
 def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
     """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
 
-    Raises RefusedError if the service is ignored or already there, or if the node is forbidden or has no room.
+    Raises RefusedError if the service is ignored or already there, or could not start on the node.
     """
     return _move(cluster, "relocate", sid, node)
+
+
+def cancel_migration(cluster: StoreConnection, sid: str) -> Operation:
+    """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
+    source = get_managed(read(cluster.store), sid).node
+    return queue_command(cluster, lambda _: f"cancel-move {sid}", partial(goals.cancellation_progress, sid, source))
 
 
 def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
@@ -153,7 +159,8 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         record = status_of(snapshot).services.get(sid)
         if node == (record.node if record else resource.node):
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if rejection := find_move_rejection(snapshot, sid, node):
+        is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
+        if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
         return f"{verb} {sid} {node}"
 

@@ -22,7 +22,7 @@ from hacore.api.store_checks import check_corosync, check_document_sizes, check_
 from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT
-from hacore.documents.schema import Settings, members_of, resources_of, settings_of
+from hacore.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
@@ -213,7 +213,7 @@ def _add_own_prerequisites(directory: Path, node: str, view: ClusterView) -> Clu
     """Return the view with what this node lacks now, instead of what it has published last."""
     configs = {sid: resource.config for sid, resource in view.resources.items()}
     missing = find_missing(state_path(directory, node), node, configs)
-    return replace(view, unchecked=with_documents(view.unchecked, {PREREQUISITES_REPORT.key(node): missing}))
+    return replace(view, unchecked=with_documents(view.unchecked, {PREREQUISITES_REPORT.key(node): dump(missing)}))
 
 
 def _check_timing(directory: Path, view: ClusterView, took_s: float) -> Iterator[Finding]:

@@ -90,7 +90,7 @@ def move_progress(sid: str, node: str) -> Goal:
             why = (
                 f"recovered; repeat the command to move it to {node}"
                 if is_recovered
-                else _explain_failed_move(snapshot, sid, record.node, node)
+                else _explain_failed_move(snapshot, sid, record, node)
             )
             return Progress(f"{text} ({why})", done=False)
         is_running = _is_running(snapshot, sid, record)
@@ -102,8 +102,23 @@ def move_progress(sid: str, node: str) -> Goal:
     return check_progress
 
 
-def _explain_failed_move(snapshot: Snapshot, sid: str, current: str, target: str) -> str:
-    for node in (current, target):
+def cancellation_progress(sid: str, source: str, snapshot: Snapshot) -> Progress:
+    """Done when the cancelled move has ended, and the service is still on ``source``."""
+    record = status_of(snapshot).services.get(sid)
+    if record is None:
+        return Progress(f"{sid} is not managed", done=False)
+    text = f"{sid}: {record.state} on {record.node}"
+    if record.node != source:
+        return Progress(f"{text} (it has left {source} before the move could be aborted)", done=False)
+    if record.target:
+        return Progress(text + _describe_obstacles(snapshot, sid))
+    return Progress(text, done=True)
+
+
+def _explain_failed_move(snapshot: Snapshot, sid: str, record: ServiceRecord, target: str) -> str:
+    if record.failed_target == target and record.move_problem:
+        return f"the move to {target} failed on {record.node}: {record.move_problem}"
+    for node in (record.node, target):
         if reason := find_last_reason(snapshot, sid, node):
             return f"the move to {target} failed on {node}: {reason}"
     return f"the move to {target} failed or was undone; see `hacore why moved {sid}`"

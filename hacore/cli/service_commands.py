@@ -309,19 +309,24 @@ def config(only: str, as_json: bool) -> None:
 
 @click.command(short_help="Move a service to another node, live if possible.")
 @service_argument
-@node_argument
+@click.argument("node", required=False, shell_complete=complete_node)
+@click.option("--cancel", is_flag=True, help="Abort the service's live move, so that it stays on its node.")
 @wait_option
-def migrate(sid: str, node: str, wait_s: float | None) -> None:
+def migrate(sid: str, node: str | None, cancel: bool, wait_s: float | None) -> None:
     """Move a service to NODE without stopping it, if its type supports live migration.
 
     Services of other types (such as proc) are stopped and then started on NODE, as with `hacore relocate`. If the move
     fails, the service stays on its node. The command is queued; the master refuses it if NODE is not online.
 
     \b
-    Example:
+    Examples:
       hacore migrate proc:web node2 --wait 30
+      hacore migrate libvirt:web --cancel
     """
-    report(open_cluster().migrate(sid, node), wait_s)
+    if cancel == (node is not None):
+        raise click.UsageError("give either NODE or --cancel")
+    cluster = open_cluster()
+    report(cluster.cancel_migration(sid) if node is None else cluster.migrate(sid, node), wait_s)
 
 
 @click.command(short_help="Stop a service and start it on another node.")

@@ -230,6 +230,7 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",
         f"unexpected exits: {service.exits}" if service.exits else "",
         PENDING_RESTARTS[service.restart],
+        f"to abort: hacore migrate {sid} --cancel" if service.state == "migrate" else "",
     )
 
 

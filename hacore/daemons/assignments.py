@@ -84,6 +84,11 @@ class NodeDuties:
         """The services whose health is checked here."""
         return frozenset(sid for sid, record in self.local_records if record.state == "started")
 
+    @cached_property
+    def cancelled_moves(self) -> frozenset[str]:
+        """The request ids of the live moves that the host must abort."""
+        return frozenset(it.request_id for _, it in self.local_records if it.state == "migrate" and it.cancellation)
+
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
             record.state == "fence" for _, record in self.local_records

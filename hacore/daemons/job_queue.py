@@ -119,7 +119,7 @@ class CrashWindow:
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
         self.watched: set[str] = set()
-        """Services whose exit is a crash: this LRM has handled them, and has neither killed nor found them locked."""
+        """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
         self._expiries_s: dict[str, list[float]] = {}
         """By service: until when each exit counts."""
         self._spawned_s: dict[str, float] = {}
@@ -148,7 +148,8 @@ class CrashWindow:
         has_crashed = (found_down or restarted) and job.sid in self.watched
         if has_crashed:
             self._count_exit(job, outcome, now_s)
-        if outcome.busy:  # a backup removes its lock before it starts the service again
+        is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
+        if is_own_stop or outcome.busy:  # a backup removes its lock before it starts the service again
             self.watched.discard(job.sid)
         else:
             self.watched.add(job.sid)
@@ -247,10 +248,14 @@ class Backlog:
         can_check = workers.count_checks() < MAX_CHECKS
         is_alone = all(is_check(job) or is_start(job) for job in due)  # otherwise starts would starve a stop
         can_start = can_spawn or (is_alone and workers.count_free_starts(duties) > 0)
+        # Live moves may take an hour, so they leave one worker for other jobs.
+        has_spare = all(is_check(job) or job.state == "migrate" for job in workers.running.values())
 
         def has_room(job: Job) -> bool:
             if is_check(job):
                 return can_check
+            if has_spare and (job.state != "migrate" or job.request_id in duties.cancelled_moves):
+                return True
             return can_start if is_start(job) else can_spawn
 
         self.waiting = list(filter(has_room, due))
@@ -410,7 +415,7 @@ class JobQueue:
             key = sid, record.request_id
             since_s = waiting_since_s[key] = self.backlog.since_s.get(key, now_s)
             awaits_target = duties.is_too_early(record)
-            if awaits_target and now_s - since_s >= self.timing.lock_ttl_s:
+            if awaits_target and (record.cancellation or now_s - since_s >= self.timing.lock_ttl_s):
                 job = replace(job, is_target_overdue=True)
                 awaits_target = False
             if self.start_gate.must_wait(job, duties, now_s - since_s):

@@ -73,6 +73,8 @@ class Worker(StateMachine):
         job = self.job
         busy = None if self.unlocked else self.observation.busy
         is_absent = job.state == "new" and self.observation.state == "stopped"
+        if (job.state, self.state) == ("migrate", "stuck"):
+            is_absent = self.observation.state != "running"
         return Outcome(
             job.request_id,
             job.sid,

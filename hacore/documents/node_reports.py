@@ -150,6 +150,19 @@ class ReplicaReport(msgspec.Struct, frozen=True):
     """How the device's configuration can lose data, and how to fix that."""
 
 
+class Lack(msgspec.Struct, frozen=True):
+    """Something that a node was found to lack for the start of a service."""
+
+    reason: str
+    is_per_node: bool = False
+    """Whether operators put it on each node, like an image. A file, in contrast, may be on a disk that moves."""
+    has_earlier_parts: bool = False
+    """Whether other parts of its group start first, and so could provide it."""
+
+    def __str__(self) -> str:
+        return self.reason
+
+
 PRESENCE_REPORT: NodeReport[dict[str, str]] = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
@@ -167,10 +180,10 @@ DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
 CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
 """The findings for the forecast of resets. No decision depends on them."""
-PREREQUISITES_REPORT: NodeReport[dict[str, str]] = NodeReport("prerequisites/", dict[str, str])
-"""What the node lacks for a start, by service."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
+PREREQUISITES_REPORT: NodeReport[dict[str, Lack | str]] = NodeReport("prerequisites/", dict[str, Lack | str])
+"""By service: what the node lacks for a start, or why the check has had no result."""
 LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
 REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
@@ -364,6 +377,6 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
     return None
 
 
-def describe_doubtful_start(node: str, lack: str) -> str:
+def describe_doubtful_start(node: str, lack: Lack | str) -> str:
     """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
     return f"the start on {node} may fail: {lack}"

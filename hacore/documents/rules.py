@@ -235,6 +235,8 @@ class CompiledRules:
     """By service: its companions that start after it."""
     prerequisites: dict[str, set[str]] = field(default_factory=dict)
     """By service: those without which it never starts, because of strict start orders, also indirectly."""
+    direct_prerequisites: dict[str, set[str]] = field(default_factory=dict)
+    """The same, without the indirect ones."""
     affected_services: frozenset[str] = frozenset()
     """The services that are named in a rule other than a start order."""
     infeasible: dict[str, list[str]] = field(default_factory=dict)
@@ -289,7 +291,8 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
         separate_leaders=_separate_leaders(kept),
         node_rules=_node_rules_by_leader(kept),
         needed_by=_needed_by(kept),
-        prerequisites=_find_prerequisites(kept),
+        prerequisites=close_transitively(_find_prerequisites(kept)),
+        direct_prerequisites=_find_prerequisites(kept),
         affected_services=frozenset(
             sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
         ),
@@ -518,7 +521,7 @@ def _find_prerequisites(rules: _EnabledRules) -> dict[str, set[str]]:
         if isinstance(rule, StartOrder) and rule.strict:
             for sid in rule.resources:
                 earlier.setdefault(sid, set()).update(rule.after)
-    return close_transitively(earlier)
+    return earlier
 
 
 def close_transitively(relation: dict[str, set[str]]) -> dict[str, set[str]]:

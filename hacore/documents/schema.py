@@ -296,7 +296,11 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     move_problem: str = ""
     """Why that move has failed, for operators."""
     was_stopped_for_move: bool = False
-    """Whether the service was stopped for that move, so that each further attempt is an outage."""
+    """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
+    cancellation: str = ""
+    """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
+    is_cold_move: bool = False
+    """In migrate: the service was stopped before."""
     maintenance_node: str = ""
     blocked_reported: bool = False
     """It was reported why the service is not started: in recovery no node was found, in new it runs elsewhere."""
@@ -402,7 +406,7 @@ class LrmStatus(msgspec.Struct):
     holders: dict[str, str] = {}
     """By request id: the other node to which the service was moved without hacore."""
     not_running: list[str] = []
-    """The request ids of new services that were found not to run here, and of started ones stopped for a shutdown."""
+    """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
 

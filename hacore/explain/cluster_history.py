@@ -32,7 +32,7 @@ DOCUMENT_BY_EVENT = {
         FAILOVERS: "fencing_requested powered_off power_off_failed recovery_blocked services_killed reset_needed "
         "kill_failed",
         CHANGES: "added changed removed command",
-        MOVES: "rebalance move_failed",
+        MOVES: "rebalance move_failed move_cancelled",
         NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "
         "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed",
         SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "

@@ -214,6 +214,10 @@ class WarningCode(StrEnum):
     """The service has a lock that no running operation holds, so it is left alone."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service should leave its node, and the last attempt has failed."""
+    MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
+    """A recent move has failed and is not repeated, but may have interrupted the service."""
+    MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service returns to its preferred node later, because that node has failed recently."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
@@ -540,7 +544,8 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
         now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
         request = f"requested {requested}" if requested else "not configured"
-        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: {request}, {now}")
+        remedy = f"to abort the move, run `hacore migrate {sid} --cancel`" if state == "migrate" else ""
+        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: {request}, {now}", remedy)
     if state == "started" and not view.is_online(node):
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
@@ -672,7 +677,8 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
         yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
     if service.failed_move:  # it may have caused a later problem, so both are shown
-        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move)
+        remedy = f"to try now, run `hacore migrate` or `hacore relocate {sid} {service.returns_to}`"
+        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move, remedy)
     if busy and busy.is_in_progress and not is_request_open:
         yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")
     if service.restart == "needed" and not service.conflict:
@@ -724,12 +730,27 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
             "both nodes guard it until it leaves the state error"
         )
         yield Condition(WarningCode.LOCATION_UNCERTAIN, sid, problem)
+    yield from _check_move(view, sid, service)
     node_state = view.get_node_state(node)
     if node_state == "maintenance" or (node_state == "online" and node in view.manager.maintenance):
         problem = f"the maintenance of {node} waits for {sid} to leave"
         yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, refers_to_why=True)
     if state != "started" and service.last_failure and not service.problem:
         yield Condition(WarningCode.LAST_FAILURE, sid, f"last failure of {sid} on {node}: {service.last_failure}")
+
+
+def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield a move that is being aborted, or whose failure the master still counts."""
+    record = view.manager.services[sid]
+    if record.state == "migrate" and record.cancellation:
+        problem = f"the move of {sid} to {record.target} is being aborted, because {record.cancellation}"
+        remedy = f"if that hangs, `hacore fencing off {record.node}` recovers all services of {record.node}"
+        yield Condition(WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy)
+    is_recent = sid in view.manager.failures.get(record.failed_target, ())
+    if record.was_stopped_for_move and is_recent and not service.failed_move:
+        reason = record.move_problem or f"see `hacore history {sid}`"
+        problem = f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it: {reason}"
+        yield Condition(WarningCode.MOVE_INTERRUPTED, sid, problem)
 
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

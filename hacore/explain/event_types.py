@@ -86,6 +86,7 @@ EVENTS = {
     "service_unlocked": EventType("A recovered guest had a stale lock, which was removed.", "sid lock"),
     "recovery_blocked": EventType("No node can take a service of a fenced node.", "sid node", ERROR),
     "failback": EventType("A service returns to its node after maintenance.", "sid node"),
+    "move_cancelled": EventType("The service's node is asked to abort a live move.", "sid target reason", NOTICE),
     "rebalance": EventType("A service moves, to even out the load.", "how sid target before after"),
     "command_refused": EventType("The master refused an operator's command.", "id command reason", WARNING),
     "disarmed": EventType("The cluster is disarmed: no watchdog is armed.", ""),

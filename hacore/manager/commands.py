@@ -3,6 +3,9 @@
 In a shutdown of the whole cluster, the master treats the services as disabled, in the reverse of their start order.
 Their configuration does not change, and a disabled service is not recovered. So when the shutdown ends, each service
 returns to its requested state on its node. The shutdown ends when hacore starts on any node, or by a command.
+
+A live move is cancelled by a note in its record. Its request stays the same, and ends only with the answer of the
+source's LRM, which may still be a success. The protocol allows any move to fail, so no table has a row for the note.
 """
 
 from __future__ import annotations
@@ -71,6 +74,7 @@ COMMAND_ARGUMENTS = {
     "migrate": ("SID", "NODE"),
     "relocate": ("SID", "NODE"),
     "stop": ("SID", "SECONDS"),
+    "cancel-move": ("SID",),
     "enable-node-maintenance": ("NODE",),
     "disable-node-maintenance": ("NODE",),
     "fence": ("NODE",),
@@ -161,6 +165,8 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
         node = command.text.split()[2]
         if rejections := round_state.placement.find_rejections(sid, [node], without=(APART,)):
             return rejections[0].reason
+    if record.state == "migrate":
+        return f"{sid} is in state migrate; to end that move, run `hacore migrate {sid} --cancel`"
     return f"{sid} is in state {record.state}"
 
 
@@ -168,6 +174,8 @@ def _handle(round_state: RoundState, command: Command) -> None:
     verb, *arguments = parse_command(command.text)
     if verb in {"migrate", "relocate", "stop"}:
         _handle_service_command(round_state, command, verb, *arguments)
+    elif verb == "cancel-move":
+        _cancel_move(round_state, arguments[0])
     elif verb == "enable-node-maintenance":
         _enable_maintenance(round_state, arguments[0])
     elif verb == "disable-node-maintenance":
@@ -181,6 +189,30 @@ def _handle(round_state: RoundState, command: Command) -> None:
         _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
     else:
         _handle_cluster_command(round_state, command)
+
+
+def _cancel_move(round_state: RoundState, sid: str) -> None:
+    """Cancel the live moves of the service and its companions, and the moves that were queued for them."""
+    if sid not in round_state.status.services:
+        raise CommandError(f"{sid} is not managed")
+    if round_state.status.services[sid].state == "relocate":
+        raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled")
+    for companion in round_state.rules.companions(sid):
+        if companion in round_state.pending and round_state.pending[companion].is_move:
+            round_state.refuse(round_state.pending.pop(companion), "an operator has cancelled the move")
+        round_state.cancel_move(companion, "an operator has requested that")
+
+
+def cancel_futile_moves(round_state: RoundState) -> None:
+    """Cancel the live moves whose target is lost, or whose service must stop."""
+    for sid, record in round_state.status.services.items():
+        if record.state != "migrate" or not round_state.is_managed(sid):
+            continue
+        must_stop = round_state.status.shutdown or round_state.resources[sid].state != "started"
+        if round_state.node_condition(record.target).lost:
+            round_state.cancel_move(sid, f"{record.target} has failed")
+        elif must_stop and not record.is_cold_move:
+            round_state.cancel_move(sid, "the service must stop")
 
 
 def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
@@ -235,6 +267,10 @@ def _handle_service_command(round_state: RoundState, command: Command, verb: str
         raise CommandError(f"{argument} is not online")
     elif round_state.status.services[sid].node == argument:
         raise CommandError(f"{sid} is on {argument} already")
+    elif rejection := round_state.placement.find_certain_outage(
+        sid, argument, is_live=verb == "migrate" and round_state.can_move_live(sid)
+    ):
+        raise CommandError(rejection.reason)
     else:
         request_move(round_state, sid, command, argument)
 

@@ -44,6 +44,7 @@ from hacore.manager.node_checks import assume_passing
 from hacore.manager.placement.capacity import find_occupied
 from hacore.manager.placement.filters import (
     APART,
+    MOVE_FILTERS,
     NODE_CHECK,
     REPLICA,
     ROOM,
@@ -81,9 +82,12 @@ def find_blocked_services(snapshot: Snapshot) -> dict[str, list[Rejection]]:
         is_reachable = view.node_state(record.node) in {"online", "maintenance"}
         must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
         needs_node = must_leave or record.state in {"recovery", "request_start"}
-        if not needs_node or placement.candidates(sid):
+        if not needs_node:
             continue
-        blocked[sid] = placement.find_rejections(sid, placement.online)
+        rejections = placement.find_rejections(sid, placement.online, also=MOVE_FILTERS if must_leave else ())
+        if placement.online.difference(*(rejection.nodes for rejection in rejections)):
+            continue
+        blocked[sid] = rejections
         starts_in_place = record.state == "request_start" and not placement.available_nodes(sid)
         if starts_in_place and (shortage := ROOM.explain(placement, sid, record.node)):
             blocked[sid].append(Rejection(ROOM, frozenset({record.node}), shortage))
@@ -101,12 +105,13 @@ def find_shortages(snapshot: Snapshot) -> dict[str, str]:
     return _select_reasons(find_blocked_services(snapshot), ROOM)
 
 
-def find_move_rejection(snapshot: Snapshot, sid: str, node: str) -> Rejection | None:
+def find_move_rejection(snapshot: Snapshot, sid: str, node: str, *, is_live: bool = False) -> Rejection | None:
     """Return why the master would refuse to move the service to the node; None if only the master can decide that."""
     placement = RoundState.from_snapshot("", snapshot, NodeObservations()).placement
     # Queued commands may change which services are there, and the reports of an offline node are outdated.
     undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
-    return next(iter(placement.find_rejections(sid, [node], without=undecided)), None)
+    rejections = placement.find_rejections(sid, [node], without=undecided)
+    return rejections[0] if rejections else placement.find_certain_outage(sid, node, is_live=is_live)
 
 
 def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
@@ -222,10 +227,11 @@ def plan(
     unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
     blocked = find_blocked_services(after)
     homeless = {sid: rejections for sid, rejections in blocked.items() if sid in unplaced}
+    stranded = {sid: reason for sid, reason in _find_stranded(after).items() if sid not in stranded_before}
     return Plan(
         events,
         unplaced,
-        {sid: reason for sid, reason in _find_stranded(after).items() if sid not in stranded_before},
+        stranded | _find_futile_recoveries(after, events),
         {sid: record.node for sid, record in sorted(records.items())},
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
@@ -241,6 +247,18 @@ def plan(
     )
 
 
+def _find_futile_recoveries(after: Snapshot, events: Collection[Event]) -> dict[str, str]:
+    """Return the recovered services that their new LRM would not start, and why."""
+    placement, futile = RoundState.from_snapshot("", after, NodeObservations()).placement, {}
+    recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
+    for sid, node in sorted(it for it in _list_started(after) if it[0] in recovered):
+        failure = placement.checks.expected_failures.get(sid, {}).get(node)
+        reason = failure.reason if failure and failure.is_certain else placement.explain_blocked_start(sid)
+        if reason:
+            futile[sid] = f"cannot start on {node}: {reason}"
+    return futile
+
+
 def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:
     return {(sid, record.node) for sid, record in status_of(snapshot).services.items() if record.state == "started"}
 
@@ -252,8 +270,9 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
         return {}
     observations = NodeObservations(overcome_failures=status.node_failures())
     view = RoundState.from_snapshot("", snapshot, observations)
+    returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
     better = {
-        sid: choose_node("stay", sid, record, view.placement, failback=view.resources[sid].failback)
+        sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
         for sid, record in status.services.items()
         if record.state == "started" and sid in view.resources
     }

@@ -18,9 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from hacore.documents.node_reports import (
     CHECKS_REPORT,
+    PREREQUISITES_REPORT,
+    Lack,
     advise_acceptance,
     describe_defects,
     describe_outdated_replica,
@@ -45,6 +48,28 @@ def failure_of_check(name: str) -> str:
     return f"check {name}"
 
 
+class ExpectedFailure(NamedTuple):
+    """Why a start on a node would fail, according to that node."""
+
+    reason: str
+    is_certain: bool
+    """False if the report is from an earlier boot, or if a part or a companion could provide what is missing."""
+
+
+def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[str, dict[str, ExpectedFailure]]:
+    """Return the lacks by service and node, except those that a part or a companion usually provides."""
+    failures: dict[str, dict[str, ExpectedFailure]] = {}
+    for node in members_of(snapshot):
+        is_current = snapshot[PREREQUISITES_REPORT.key(node)].revision >= snapshot[machine_key(node)].revision
+        for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
+            if not isinstance(lack, Lack):
+                continue
+            has_provider = lack.has_earlier_parts or len(rules.companions(sid)) > 1
+            if lack.is_per_node or not has_provider:
+                failures.setdefault(sid, {})[node] = ExpectedFailure(lack.reason, is_current and not has_provider)
+    return failures
+
+
 @dataclass(frozen=True)
 class CheckReports:
     """The reports of all nodes on the checks in force."""
@@ -56,6 +81,8 @@ class CheckReports:
     """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
     defects: Mapping[str, str] = field(default_factory=dict)
     """By node: why it cannot run any service."""
+    expected_failures: Mapping[str, Mapping[str, ExpectedFailure]] = field(default_factory=dict)
+    """By service and node."""
 
     def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
         """The node's reports on the checks that the service needs."""
@@ -109,11 +136,12 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
         for sid in rules.companions(user):
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
     defects = {node: text for node in members_of(snapshot) if (text := describe_defects(snapshot, node))}
-    if not (rules.checks or replicas or defects):
+    failures = _read_expected_failures(snapshot, rules)
+    if not (rules.checks or replicas or defects or failures):
         return NO_CHECKS
     reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
-    return CheckReports(rules, by_check, replicas, defects)
+    return CheckReports(rules, by_check, replicas, defects, failures)
 
 
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:

@@ -140,6 +140,7 @@ def run_round(round_state: RoundState) -> Decision:
         _rebalance(round_state)
     _step_services(round_state)
     commands.refuse_unhandled(round_state)
+    commands.cancel_futile_moves(round_state)
     return _build_decision(round_state)
 
 

@@ -257,6 +257,17 @@ class RoundState:
         if self._placement is not None:
             self._placement.set_record(sid, record)
 
+    def cancel_move(self, sid: str, reason: str) -> None:
+        """Ask the service's LRM to abort its live move, if it has one."""
+        record = self.status.services.get(sid)
+        if record and record.state == "migrate" and not record.cancellation:
+            self.set_record(sid, replace(record, cancellation=reason))
+            self.add_event("move_cancelled", sid=sid, target=record.target, reason=reason)
+
+    def can_move_live(self, sid: str) -> bool:
+        """Whether the service and its companions can all move without a new start."""
+        return all(self.facts[it].can_migrate for it in self.rules.companions(sid) if it in self.facts)
+
     def add_failure(self, node: str, sid: str = "") -> None:
         """Count a failure of the node, or of a start or move there. Placement considers it in later decisions."""
         self.new_failures.add(NodeFailure(node, sid))

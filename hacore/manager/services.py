@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hacore.documents.checks import is_ready
 from hacore.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
 from hacore.manager.decision_cache import VersionFunction
-from hacore.manager.placement.filters import APART, ROOM, Placement, Strategy
+from hacore.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.manager.placement.selection import choose_node
 from hacore.manager.round_state import RoundState
 from hacore.protocol.table import Action, CompiledTable, Fact, Row
@@ -106,6 +106,11 @@ class ServiceStep:
         placement = self.round_state.placement
         can_start = placement.can_start_again(self.sid)
         node = choose(strategy, self.sid, record, placement, failback=self.resource.failback and can_start)
+        if (strategy, node) == ("stay", "") and record.request_id in self.condition.lrm.not_running:
+            node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
+        would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
+        if would_stay_down and not self.round_state.can_move_live(self.sid):
+            node = record.node
         stays_alone = strategy == "stay" and node == record.node and node not in placement.excluded_nodes(self.sid)
         is_settled = stays_alone and can_start and not placement.depends_on_all_services(self.sid)
         self.version_of = Placement.related_version if is_settled else Placement.overall_version
@@ -141,9 +146,8 @@ class ServiceStep:
         failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
         if failure in state.new_failures or failure in state.observations.fresh_failures:
             return True
-        return (
-            self.old.was_stopped_for_move and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
-        )
+        waits_long = self.old.was_stopped_for_move or self.old.cancellation != ""
+        return waits_long and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
@@ -250,14 +254,25 @@ def _record_failed_cycle(case: ServiceStep) -> None:
             state.add_failure(node, case.sid)
 
 
+def _has_move_interrupted(case: ServiceStep) -> bool:
+    """Whether the failed move may have ended or paused a part of the service, as each attempt to stop it may."""
+    if case.old.state == "relocate":
+        return case.answer in {"stuck", "unknown"}
+    problem = case.condition.lrm.problems.get(case.sid)
+    return case.old.request_id in case.condition.lrm.not_running or bool(problem and problem.has_interrupted)
+
+
 def _record_failed_move(case: ServiceStep) -> None:
     problem = case.condition.lrm.problems.get(case.sid)
     case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
-    parts = case.condition.lrm.health.get(case.old.request_id, {})
-    is_half_stopped = case.answer == "stuck" and any(part.state == "stopped" for part in parts.values())
-    case.new.was_stopped_for_move = is_half_stopped or case.answer == "failed"
+    if case.old.cancellation:
+        case.new.cancellation = case.old.cancellation
+        case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"
+    is_interrupted = _has_move_interrupted(case)
+    case.new.was_stopped_for_move = is_interrupted or case.answer == "failed"
     failed_targets = {case.old.target}
-    if is_half_stopped:  # a move to any other node needs the same stop
+    is_target_to_blame = case.old.state == "migrate" and not case.round_state.node_condition(case.old.target).online
+    if (is_interrupted or case.old.cancellation) and not is_target_to_blame:  # another target would be no better
         failed_targets |= {*case.round_state.online()} - {case.old.node}
     for node in sorted(failed_targets):
         case.round_state.add_failure(node, case.sid)
@@ -358,6 +373,7 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             failed_nodes=failed_nodes,
             failed_cycles=old.failed_cycles,
             failed_target=old.failed_target if row.target in {"migrate", "relocate"} else "",
+            is_cold_move=(old.state, row.target) == ("stopped", "migrate"),
             maintenance_node=old.maintenance_node,
             released_by=old.released_by,
             recovered=old.recovered,

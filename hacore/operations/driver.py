@@ -98,6 +98,14 @@ class MoveFailedError(ServiceError):
     """A migration has ended without effect: the service is still only on this node."""
 
 
+class DisruptiveMoveError(MoveFailedError):
+    """The service may have stood still during the failed migration, so that is not repeated soon."""
+
+
+class NotProvisionedError(ServiceError):
+    """The node lacks something that operators put on each node, such as an image. No shared disk should have it."""
+
+
 @contextmanager
 def as_service_error(sid: str) -> Iterator[None]:
     """Turn an OSError into a :class:`ServiceError` about ``sid``."""

@@ -56,6 +56,8 @@ class JobOperations:
         self.main_pids: list[int] = []
         """The main processes as of the last probe."""
         self._processless: list[str] = []
+        self.failure: ServiceError | None = None
+        """Why the requested stop or move has failed."""
 
     # ------------------------------------------------------------------------------------------------------- probe
 
@@ -251,7 +253,7 @@ class JobOperations:
             self._health.forget(self._sid)
 
         self._health.prepare_stop(self._sid)
-        self._has_stopped = self._try(stop)
+        self._has_stopped = self._try(stop, is_requested=self._job.state in {"relocate", "request_stop"})
         return self._has_stopped
 
     def _is_found(self, config: Config) -> bool:
@@ -277,6 +279,7 @@ class JobOperations:
         try:
             has_moved = self._open(with_timeouts_of(request.config, self._read_record())).migrate(request.target)
         except MoveFailedError as problem:
+            self.failure = problem
             self._host.report_problem(self._sid, problem)
             return False
         if has_moved:
@@ -312,11 +315,13 @@ class JobOperations:
                 f"delete {self._host.started.locate(self._sid)}"
             ) from problem
 
-    def _try(self, operation: Callable[[], None]) -> bool:
+    def _try(self, operation: Callable[[], None], *, is_requested: bool = False) -> bool:
         """Run an operation, report its failure, and return whether it succeeded."""
         try:
             operation()
         except ServiceError as problem:
+            if is_requested:
+                self.failure = problem
             self._host.report_problem(self._sid, problem)
             return False
         return True

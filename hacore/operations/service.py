@@ -359,11 +359,6 @@ class Service:
         checks = {part.sid: driver.find_health_check(*part) for driver, part in self.select(SelfChecking)}
         return {WHOLE if sid == self.sid else sid.partition(":")[2]: check for sid, check in checks.items() if check}
 
-    def check_prerequisites(self) -> None:
-        """Raise :class:`ServiceError` if this node lacks something for the start of any part."""
-        for driver, part in self.select(Inspectable):
-            driver.check_prerequisites(*part)
-
     def check_recovery(self) -> str:
         """Return what prevents a recovery of the parts without a loss of data; else ""."""
         return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in self.select(Inspectable))))

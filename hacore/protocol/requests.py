@@ -341,7 +341,7 @@ class Job:
     checks: Mapping[str, JSON] = field(default_factory=dict)
     """The settings of its health checks, by the name of a member or WHOLE."""
     is_target_overdue: bool = False
-    """Whether a live move has waited too long for the target's LRM."""
+    """Whether a live move has waited too long for the target's LRM, or was cancelled meanwhile."""
     is_safe_to_kill: bool = False
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
     follows_upgrade: bool = False
@@ -354,7 +354,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Why an operation on a service failed. Decisions depend only on ``is_cleanup``."""
+    """Why an operation on a service failed. Decisions depend only on the flags."""
 
     reason: str
     at_s: float
@@ -365,6 +365,8 @@ class Problem:
     """Whether the operation was the stop of a service that a probe had found broken."""
     is_for_shutdown: bool = False
     """Whether the operation was a stop for the shutdown of the node."""
+    has_interrupted: bool = False
+    """Whether the operation was a live move during which the service may have stood still."""
 
 
 WHOLE = ""
@@ -417,7 +419,7 @@ class Outcome:
     failed_member: str = ""
     """The member of a group that was found to have failed."""
     is_absent: bool = False
-    """Whether a new service was found not to run."""
+    """Whether a new service, or one whose live move has failed, was found not to run."""
     holder: str = field(default="", compare=False)
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
     busy: Busy | None = None

@@ -22,12 +22,14 @@ from hacore.documents.node_reports import (
     LOAD_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
+    Lack,
     LoadReport,
     NodeReport,
     is_active,
 )
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.watchdogs import watchdog_info
@@ -37,7 +39,8 @@ from hacore.linux.control_group import find_root
 from hacore.linux.file_access import open_private
 from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
-from hacore.operations.driver import Config, Inspectable
+from hacore.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError
+from hacore.operations.service import Service
 from hacore.protocol.requests import Committed, Problem
 
 T = TypeVar("T")
@@ -122,7 +125,8 @@ MAX_REASON_LENGTH = 300
 
 def make_problem(error: BaseException) -> Problem:
     """Return an error that has just occurred, as it is published."""
-    return Problem(_shorten(str(error) if isinstance(error, ServiceError) else repr(error)), time_of_day_s())
+    reason = _shorten(str(error) if isinstance(error, ServiceError) else repr(error))
+    return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
 
 
 def _shorten(text: str) -> str:
@@ -251,39 +255,64 @@ PAUSE_FACTOR = 200
 """A pause is this many times as long as the check before it, because an engine takes long to answer."""
 
 
-def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, str]:
+def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, Lack | str]:
     """Return why this node cannot start services, by service."""
-    missing = {}
+    missing: dict[str, Lack | str] = {}
     for sid, config in configs.items():
         try:
-            open_service(sid, config, home, node).check_prerequisites()
+            if lack := _find_lack(open_service(sid, config, home, node)):
+                missing[sid] = lack
         except Exception as problem:  # one driver must not prevent the checks of others
             missing[sid] = make_problem(problem).reason
     return missing
 
 
-class PrerequisiteCollector(Collector[dict[str, str]]):
-    """Checks the prerequisites of all services: regularly, and when a configuration changes."""
+def _find_lack(service: Service) -> Lack | None:
+    """Return the lack that the other parts are least likely to provide. Raises if a check has no result."""
+    lacks = []
+    for driver, part in service.select(Inspectable):
+        try:
+            driver.check_prerequisites(*part)
+        except HelperTimeoutError:
+            raise
+        except ServiceError as problem:
+            is_per_node = isinstance(problem, NotProvisionedError)
+            lacks.append(Lack(make_problem(problem).reason, is_per_node, has_earlier_parts=part != service.parts[0]))
+    return min(lacks, key=lambda lack: (lack.has_earlier_parts, not lack.is_per_node), default=None)
+
+
+class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
+    """Checks the prerequisites of all services: regularly, and when a configuration changes.
+
+    In between, it checks only the services that lack something, because moves wait for that.
+    """
 
     report = PREREQUISITES_REPORT
 
     def __init__(self, home: Path) -> None:
         self._home = home
         self.interval_s = MIN_PAUSE_S
+        self._configs: dict[str, Config] = {}
+        self._missing: dict[str, Lack | str] = {}
+        self._all_due_s = 0.0
 
-    def is_needed(self, duties: NodeDuties, _published: dict[str, str] | None) -> bool:
+    def is_needed(self, duties: NodeDuties, _published: dict[str, Lack | str] | None) -> bool:
         return bool(duties.resources)
 
     def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
         return _list_configs(collected) != _list_configs(duties)
 
-    def collect(self, duties: NodeDuties) -> dict[str, str]:
-        began_s = now_s()
-        missing = find_missing(self._home, duties.node, _list_configs(duties))
+    def collect(self, duties: NodeDuties) -> dict[str, Lack | str]:
+        began_s, configs = now_s(), _list_configs(duties)
+        checks_all = began_s >= self._all_due_s or configs != self._configs
+        due = configs if checks_all else {sid: configs[sid] for sid in self._missing}
+        self._configs, self._missing = configs, find_missing(self._home, duties.node, due)
         took_s = now_s() - began_s
         pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
-        self.interval_s = took_s + pause_s
-        return missing
+        if checks_all:
+            self._all_due_s, pause_s = now_s() + pause_s, MIN_PAUSE_S
+        self.interval_s = min(took_s + pause_s, self._all_due_s - began_s)
+        return self._missing
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:

@@ -122,7 +122,9 @@ class Workers(LocalHost):
         return total_s
 
     def follow(self, duties: NodeDuties) -> None:
-        """End the health checks that the records no longer call for, and forget the timeouts of former services."""
+        """End the moves and health checks that the records no longer call for, and forget former services' timeouts."""
+        for worker, job in self._threads.items():
+            worker.is_move_cancelled = job.request_id in duties.cancelled_moves
         self._health.retain(duties.monitored_services)
         for sid in self._silent.copy():
             if not (duties.is_managed(sid) and duties.belongs_here(sid)):
@@ -176,6 +178,8 @@ class Workers(LocalHost):
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
+        if operations.failure:  # later probes have found only its consequences
+            self._problems[job.sid] = make_problem(operations.failure)
         if outcome.code == "success" and job.state in {"started", "watch"}:
             with suppress(OSError, RuntimeError):  # the regular checks remain
                 self._exits.watch(job.sid, operations.main_pids)

@@ -1,7 +1,7 @@
 """Services of type ``libvirt``: transient QEMU guests, managed with ``virsh``.
 
     {"file": "/etc/hacore/web.xml", "domain": "web", "migrate_uri": "qemu+ssh://{node}/system",
-     "start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600}
+     "start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600, "stall_timeout_s": 120}
 
 Theory of operation. libvirt continues a start or a migration after ``virsh`` has ended. If the target's last answer is
 lost, it even resumes the source although the target runs. So each QEMU begins paused, and only the operation that has
@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 import shutil
 import signal
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
@@ -27,7 +27,7 @@ from xml.etree.ElementTree import Element
 
 from msgspec import Meta
 
-from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution import is_move_cancelled, wait_until
 from hacore.drivers.services.execution.helper_process import run
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import service_file
@@ -36,7 +36,7 @@ from hacore.drivers.services.starters import LIBVIRT_DIR, QEMU_PID_DIR
 from hacore.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
 from hacore.evidence.verdicts import judge
 from hacore.linux import process_search, procfs
-from hacore.linux.clock import boot_id
+from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
@@ -44,11 +44,13 @@ from hacore.linux.shared_storage import is_local
 from hacore.operations.driver import (
     Config,
     Containment,
+    DisruptiveMoveError,
     Inspectable,
     Lockable,
     Migratable,
     MoveFailedError,
     NoSuchServiceError,
+    NotProvisionedError,
     ServiceError,
     Starters,
     as_service_error,
@@ -103,6 +105,7 @@ CALL_TIMEOUT_S = 30.0
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
 REPEAT_INTERVAL_S, POLL_INTERVAL_S = 2.0, 0.02
+QUERIES_PER_STALL = 8
 MIGRATE_OPTIONS = ("--live", "--suspend", "--p2p", "--auto-converge")
 """Without ``--p2p``, libvirt notices a lost target only when TCP does."""
 FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
@@ -132,6 +135,48 @@ class LibvirtSettings(TypeSettings, frozen=True):
     ] = MIGRATE_URI
     start_timeout_s: Seconds = 120.0
     migrate_timeout_s: Seconds = 3600.0
+    stall_timeout_s: Seconds = 120.0
+
+
+class _MigrationWatch:
+    """Ends the wait for a migration that is cancelled, or that copies no data for ``stall_timeout_s``."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self._sid, self._config = sid, config
+        self._limit_s = LibvirtSettings.get_timeout_s(config, "stall_timeout_s")
+        self._progress_s = self._queried_s = now_s()
+        self._copied_bytes = 0
+        self._prepared_s = now_s() + LibvirtSettings.get_timeout_s(config, "start_timeout_s")
+        """Until when the copy need not have begun, because the target starts its QEMU."""
+        self.has_interrupted = False
+        """Whether the guest was seen paused, or may hang."""
+
+    def check(self) -> None:
+        """Raise :class:`ServiceError` if the migration must be aborted."""
+        self._check_status()
+        if now_s() - self._queried_s < self._limit_s / QUERIES_PER_STALL:
+            return
+        copied_bytes, self._queried_s = self._read_copied_bytes(), now_s()
+        if copied_bytes not in {0, self._copied_bytes}:
+            self._copied_bytes, self._progress_s = copied_bytes, now_s()
+        elif now_s() - self._progress_s >= self._limit_s and (self._copied_bytes or now_s() >= self._prepared_s):
+            self.has_interrupted = True
+            advice = "check the guest's storage, and the network between the nodes"
+            raise ServiceError(f"{self._sid}: its migration has made no progress for {self._limit_s:g} s; {advice}")
+
+    def _check_status(self) -> None:
+        status = _read_status(self._sid, self._config)
+        self.has_interrupted |= status.state == "paused"
+        if status.job:  # libvirt cannot abort a job that it has not begun yet
+            _refuse_if_cancelled(self._sid)
+
+    def _read_copied_bytes(self) -> int:
+        """Return how much libvirt has sent; 0 if that is unknown, as while QEMU waits for its disk."""
+        name = _get_name(self._sid, self._config)
+        with suppress(ServiceError):
+            statistics = _virsh(self._sid, "domjobinfo", name, "--rawstats", watch=self._check_status)
+            return sum(map(int, re.findall(r"^data_processed\W+(\d+)", statistics, re.MULTILINE)))
+        return 0
 
 
 class LibvirtDriver(Inspectable, Lockable, Migratable):
@@ -139,7 +184,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
 
     usage = (
         "libvirt:NAME  a QEMU guest of libvirt, which migrates live",
-        "              file=XML_FILE; domain, migrate_uri, start_timeout_s, migrate_timeout_s",
+        "              file=XML_FILE; domain, migrate_uri, start_timeout_s, migrate_timeout_s, stall_timeout_s",
     )
     can_migrate = True
     is_identified_by_config = True
@@ -233,10 +278,13 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         return Starters(("libvirt's definitions",), found, (destroy,) if is_running else ())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
-        """Check that libvirt is installed, and that the file describes the guest."""
+        """Check that libvirt is installed, that the file describes the guest, and that its secrets are set."""
         if not shutil.which("virsh"):
-            raise ServiceError(f"{sid}: virsh is missing; install libvirt-daemon-system and libvirt-clients")
-        _read_file(sid, config)
+            raise NotProvisionedError(f"{sid}: virsh is missing; install libvirt-daemon-system and libvirt-clients")
+        for secret in _list_secrets(_read_file(sid, config)):
+            if not _has_secret(sid, secret):
+                advice = "run `virsh secret-define` and `virsh secret-set-value`"
+                raise NotProvisionedError(f"{sid}: libvirt lacks the secret {secret}, or its value; {advice}")
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, or find without the last writes."""
@@ -324,14 +372,18 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
             self._get_note_path(sid).unlink(missing_ok=True)
         except (ServiceError, OSError) as problem:
             raise MoveFailedError(str(problem)) from problem
+        watch = _MigrationWatch(sid, config)
         try:
             if _is_migrating(sid, config):
                 raise ServiceError(f"{sid}: its migration was interrupted")
+            _refuse_if_cancelled(sid)
             timeout_s = LibvirtSettings.get_timeout_s(config, "migrate_timeout_s")
-            _virsh(sid, "migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s)
+            _virsh(sid, "migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s, watch=watch.check)
         except ServiceError as problem:
             if self._abort_migration(sid, config):
                 _try_virsh(sid, "destroy", uuid, uri=uri)
+                if watch.has_interrupted or _is_migrating(sid, config):
+                    raise DisruptiveMoveError(str(problem)) from problem
                 raise MoveFailedError(str(problem)) from problem
         self.kill(sid, config)
         # If this fails, the target's LRM boots the guest again.
@@ -410,6 +462,29 @@ def _is_migrating(sid: str, config: Config) -> bool:
     return _read_status(sid, config).job == "migration out"
 
 
+def _refuse_if_cancelled(sid: str) -> None:
+    if is_move_cancelled():
+        raise ServiceError(f"{sid}: its migration was cancelled")
+
+
+def _list_secrets(domain: Element) -> list[str]:
+    """Return the secrets of the guest's devices, each by its UUID or its usage."""
+    names = [secret.get("uuid") or secret.get("usage") for secret in domain.findall("devices//secret")]
+    names += [encryption.get("secret") for encryption in domain.findall(f"{EMULATED_TPM}/encryption")]
+    return sorted({*filter(None, names)})
+
+
+def _has_secret(sid: str, name: str) -> bool:
+    """Whether libvirt has the secret with this UUID or usage, and its value unless the secret is private."""
+    rows = [line.strip().split(maxsplit=2) for line in _virsh(sid, "secret-list").splitlines()]
+    uuid = next((row[0] for row in rows if row[2:] == [name]), name)
+    try:
+        _virsh(sid, "secret-get-value", "--secret", uuid)
+    except ServiceError as problem:  # libvirt also refuses to show a private value
+        return not re.search("failed to get secret|Secret not found", str(problem))
+    return True
+
+
 def _read_file(sid: str, config: Config) -> ElementTree.Element:
     """Parse the XML file, which a helper reads, because its file server may hang."""
     path = str(config.get("file"))
@@ -445,8 +520,14 @@ def _find_image(sid: str, disk: ElementTree.Element) -> str:
     return ""
 
 
-def _virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> str:
-    result = run(sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"})
+def _virsh(
+    sid: str,
+    *arguments: str,
+    uri: str = LOCAL_URI,
+    timeout_s: float = CALL_TIMEOUT_S,
+    watch: Callable[[], None] = lambda: None,
+) -> str:
+    result = run(sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"}, watch=watch)
     if result.code != 0:
         errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
         reason = errors or result.reason

@@ -25,14 +25,14 @@ import math
 import os
 import re
 import signal
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
 from hacore.documents.schema import STALE_LOCKS
-from hacore.drivers.services.execution import wait_until
+from hacore.drivers.services.execution import is_move_cancelled, wait_until
 from hacore.drivers.services.execution.helper_process import (
     MUST_FINISH_VARIABLE,
     HelperTimeoutError,
@@ -262,8 +262,17 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
         timeout_s = ProxmoxSettings.get_timeout_s(config, "migrate_timeout_s")
+        aborted: list[GuestTask] = []
+
+        def abort_if_cancelled() -> None:
+            if is_move_cancelled() and not aborted:  # a second signal could interrupt the task's cleanup
+                aborted.extend(task for task in _find_tasks(sid) if task.operation == "migration")
+                with as_service_error(sid):
+                    signal_tasks(aborted, signal.SIGTERM)
+
         try:
-            self._run_tool(sid, timeout_s, "migrate", target, *self.migrate_options)
+            command = (self.tool, "migrate", _guest_id(sid), target, *self.migrate_options)
+            _run_checked(sid, timeout_s, *command, watch=abort_if_cancelled)
         except ServiceError as problem:
             if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
                 raise
@@ -394,7 +403,7 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> ProcessResult:
         try:
             return _run_checked(sid, timeout_s, self.tool, command, _guest_id(sid), *arguments)
-        except HelperTimeoutError:  # the command's task has survived; that of a migration is left to clean up
+        except HelperTimeoutError:  # the command's task has survived
             tasks = [task for task in _find_tasks(sid) if task.operation == command]
             signal_tasks(tasks, signal.SIGKILL)
             wait_for_tasks(tasks, KILL_WAIT_S)
@@ -479,9 +488,9 @@ def _guest_id(sid: str) -> str:
     return number
 
 
-def _run_checked(sid: str, timeout_s: float, *command: str) -> ProcessResult:
+def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> ProcessResult:
     starts_task = command[1] in {"start", "migrate"}
-    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"})
+    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}, watch=watch)
     if result.code != 0:
         raise ServiceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
     return result

@@ -131,6 +131,9 @@ class PveRoundState(RoundState):
         """Return a refusal unless the node is online, as Proxmox VE HA does."""
         return "" if self.node_state(node) == "online" else f"{node} is not online"
 
+    def cancel_move(self, sid: str, reason: str) -> None:
+        """Proxmox VE HA waits for the end of each move."""
+
     def note_moves(self) -> None:
         """Proxmox VE HA rebalances with whatever figures it has."""
 

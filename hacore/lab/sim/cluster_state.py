@@ -95,6 +95,10 @@ class Services:
     """Services that currently cannot be stopped or moved."""
     hanging: set[str] = field(default_factory=set)
     """Services that currently take long to start, stop or move."""
+    stalling: set[str] = field(default_factory=set)
+    """Services whose next live move makes no progress."""
+    missing_images: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a service that can neither start nor arrive there."""
     unresponsive: set[str] = field(default_factory=set)
     """Services whose manager currently hangs, so that probes get no answer."""
     on_shared_storage: set[str] = field(default_factory=set)
@@ -157,7 +161,8 @@ class Services:
     def start(self, node: str, sid: str, part: str) -> None:
         """Start a service or one of its parts. The start of a group that fails does so at its last part."""
         is_last = part == list_parts(sid)[-1]
-        if not (is_last and (sid in self.failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
+        is_failing = sid in self.failing or (node, sid) in self.missing_images
+        if not (is_last and (is_failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
             self._set_running_parts(node, sid, {*self.running_parts(node, sid), part})
 
     def stop(self, node: str, sid: str, part: str) -> None:

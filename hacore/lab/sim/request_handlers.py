@@ -94,6 +94,8 @@ LOSS_PROBABILITY = 0.5
 """The probability that a pending transaction is lost when its node is disconnected."""
 HANG_DELAY_S = 12.0
 """The additional time it takes to start, stop or move a service that hangs."""
+STALL_S = 30.0
+"""The time after which a driver aborts a live move that makes no progress."""
 PROBE_GIVE_UP_S = 62.0
 """The time after which a worker gives up on a monitor that hangs: three tries of 20 s, with pauses of 1 s."""
 MAX_KILL_S = 0.2
@@ -689,7 +691,8 @@ class RequestHandler:
             )
             if not reachable or not (may_be_down or request.sid in process.node.running):
                 return False
-            if not self._move_away(process, request):
+            lacks_image = request.live and (target.name, request.sid) in self.sim.services.missing_images
+            if lacks_image or not self._move_away(process, request):
                 return False
             self.sim.log(process, f"MOVES {request.sid} to {target.name}")
             if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):
@@ -697,4 +700,19 @@ class RequestHandler:
                 self.sim.checker.on_service_running(target, request.sid)
             return True
 
+        if request.live and request.sid in self.sim.services.stalling:
+            self.sim.services.stalling.remove(request.sid)
+            self._await_cancellation(process)
+            return self._finish_later(process, STALL_S, lambda: False)
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.1, 2.0), move)
+
+    def _await_cancellation(self, worker: SimProcess) -> None:
+        """Let a stalled move fail as soon as it is cancelled. For any other move, a cancellation comes too late."""
+
+        def check() -> None:
+            if worker.machine.job.request_id in worker.root.machine.duties.cancelled_moves:
+                self._finish_later(worker, 0.0, lambda: False)
+            else:
+                self._await_cancellation(worker)
+
+        self.sim.schedule(1.0, lambda: check() if worker.alive and worker.number in worker.node.operations else None)

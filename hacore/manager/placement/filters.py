@@ -2,6 +2,8 @@
 
 :data:`FILTERS` is the only list of the reasons against a node. The choice of a node, commands, plans, and the texts
 about a service without a node all use it. CONTRIBUTING.md shows how to add a filter.
+
+:data:`MOVE_FILTERS` only keep a service from being moved into an outage. They never delay a recovery.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import reduce
 from typing import Literal, NamedTuple, TypeAlias
 
-from hacore.documents.node_reports import describe_outdated_replica
+from hacore.documents.node_reports import describe_doubtful_start, describe_outdated_replica
 from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import UNREADABLE, NodeFailure, Resource, ServiceRecord, Settings
 from hacore.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
@@ -156,6 +158,39 @@ class _RoomFilter(NodeFilter):
         return placement.room.explain_shortage(sid, nodes)
 
 
+class _LackFilter(NodeFilter):
+    """Rejects the nodes that report to lack something for the start of the service or a companion."""
+
+    advice = "fix that; `hacore doctor` on another node shows when the report has ended"
+
+    def __init__(self, *, needs_certainty: bool) -> None:
+        self._needs_certainty = needs_certainty
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        for companion in placement.rules.companions(sid):
+            failure = placement.checks.expected_failures.get(companion, {}).get(node)
+            if not failure or node in placement.nodes_of(companion) or placement.resource(companion).state != "started":
+                continue
+            if failure.is_certain:
+                return f"the start on {node} would fail: {failure.reason}"
+            if not self._needs_certainty:
+                return describe_doubtful_start(node, failure.reason)
+        return ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.checks.expected_failures else nodes
+
+
+class _StartOrderFilter(NodeFilter):
+    """Rejects all nodes while a strict start order would keep the running service or a companion from a new start."""
+
+    advice = "start that first, or see `hacore rules`"
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        running = filter(placement.is_running, placement.rules.companions(sid))
+        return next(filter(None, map(placement.explain_blocked_start, running)), "")
+
+
 STRICT_RULE = _StrictRuleFilter()
 REPLICA = _ReplicaFilter()
 NODE_CHECK = _NodeCheckFilter()
@@ -172,6 +207,12 @@ FILTERS: tuple[NodeFilter, ...] = (
     ROOM,  # last, because its verdict depends on the nodes that the others leave
 )
 """All filters. The first one that rejects a node gives the reason."""
+
+START_ORDER = _StartOrderFilter()
+CERTAIN_LACK = _LackFilter(needs_certainty=True)
+LIKELY_LACK = _LackFilter(needs_certainty=False)
+MOVE_FILTERS: tuple[NodeFilter, ...] = (LIKELY_LACK, START_ORDER)
+"""The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
 
 
 def may_be_evicted(sid: str, resource: Resource, rules: CompiledRules) -> bool:
@@ -203,6 +244,7 @@ _UNCONFIGURED = Resource("")
 _STATES_USING_NODE = frozenset(
     {"started", "request_stop", "fence", "freeze", "error", "recovery", "migrate", "relocate", UNREADABLE}
 )
+_STATES_BEFORE_RUNNING = frozenset({"new", "started", "migrate", "relocate", "request_start_balance"})
 _STATES_USING_TARGET = frozenset({"migrate", "relocate", "request_start_balance"})
 
 
@@ -347,16 +389,21 @@ class Placement:
         return nodes
 
     def find_rejections(
-        self, sid: str, nodes: Iterable[str], *, without: Collection[NodeFilter] = ()
+        self, sid: str, nodes: Iterable[str], *, without: Collection[NodeFilter] = (), also: Iterable[NodeFilter] = ()
     ) -> list[Rejection]:
         """Return which filters reject which of the nodes, and why. Only the first filter is named for each node."""
         remaining, rejections = frozenset(nodes), []
-        for node_filter in FILTERS:
+        for node_filter in (*FILTERS, *also):
             passing = remaining if node_filter in without else node_filter.keep(self, sid, remaining)
             if rejected := remaining - passing:
                 rejections.append(Rejection(node_filter, rejected, node_filter.explain_all(self, sid, rejected)))
             remaining = passing
         return rejections
+
+    def find_certain_outage(self, sid: str, node: str, *, is_live: bool) -> Rejection | None:
+        """Return why the service would certainly not run after a move to the node; None if it might."""
+        filters = (CERTAIN_LACK,) if is_live else (CERTAIN_LACK, START_ORDER)
+        return next(iter(self.find_rejections(sid, [node], without=FILTERS, also=filters)), None)
 
     def candidates(self, sid: str) -> frozenset[str]:
         """The online nodes that pass all filters."""
@@ -420,7 +467,25 @@ class Placement:
         """Whether all services run without which this one or a companion would not start after a move."""
         companions = self.rules.companions(sid)
         needed = {earlier for companion in companions for earlier in self.rules.prerequisites.get(companion, ())}
-        return all(earlier in self._records and self._records[earlier].running for earlier in needed)
+        return all(map(self.is_running, needed))
+
+    def is_running(self, sid: str) -> bool:
+        """Whether the service is recorded as running, and should go on running."""
+        return sid in self._records and self._records[sid].running and self.resource(sid).state == "started"
+
+    def explain_blocked_start(self, sid: str) -> str:
+        """Return which service a start would wait for, if that one is not merely starting or moving; else ""."""
+        waiting = [sid]
+        for later in waiting:
+            for earlier in sorted(self.rules.direct_prerequisites.get(later, ())):
+                if self.is_running(earlier) or earlier in waiting:
+                    continue
+                record = self._records.get(earlier)
+                is_coming = record and record.state in _STATES_BEFORE_RUNNING and not record.failed_cycles
+                if not is_coming or self.resource(earlier).state != "started":
+                    return f"{sid} starts only after {earlier}, which does not run"
+                waiting.append(earlier)
+        return ""
 
     def must_leave(self, sid: str, node: str) -> bool:
         """Whether the service must leave its node, because another one stays from which it must be kept apart.

@@ -18,6 +18,9 @@ it starts after them. If it has failed on all nodes recently, it returns to its 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
 order would keep it from starting again.
 
+A node that reports to lack something for the start gets no healthy service. For any other service it is the last
+choice, because the report may be outdated.
+
 A service stays on a node that fails a check until there is evidence that the others are better: see
 :mod:`hacore.manager.node_checks`.
 
@@ -35,7 +38,7 @@ from typing import NamedTuple, TypeAlias
 
 from hacore.documents.schema import NodeFailure, ServiceRecord, Settings
 from hacore.manager.placement.capacity import Loads, topsis_scores
-from hacore.manager.placement.filters import APART, ROOM, Placement, Strategy
+from hacore.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, Placement, Strategy
 
 
 def choose_node(
@@ -55,6 +58,7 @@ def choose_node(
             if not untried and current not in companions:
                 return most_frequent(companions, candidates)
         candidates = untried
+    candidates = _keep_equipped(strategy, sid, current, candidates, placement)
     if strategy == "stay":
         avoided = placement.avoided_nodes(sid)
         if placement.can_stay(sid, current):
@@ -74,6 +78,17 @@ def choose_node(
     if strategy == "stay" and current in candidates:
         return current
     return placement.choose_best(strategy, sid, current, candidates)
+
+
+def _keep_equipped(
+    strategy: Strategy, sid: str, current: str, nodes: frozenset[str], placement: Placement
+) -> frozenset[str]:
+    """Keep the nodes on which a start is least likely to fail. Only a healthy service may be left without any."""
+    if strategy == "stay" and not placement.checks.find_failed(sid, current):
+        return LIKELY_LACK.keep(placement, sid, nodes)
+    if strategy != "next" and not nodes.isdisjoint(placement.companion_counts(sid)):
+        return nodes  # a doubt must not separate companions
+    return LIKELY_LACK.keep(placement, sid, nodes) or CERTAIN_LACK.keep(placement, sid, nodes) or nodes
 
 
 def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:
@@ -184,7 +199,8 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
     for sid, bundle, source in bundles:
-        preferred = placement.keep_preferred(sid, placement.allowed_nodes(sid) | {source})
+        equipped = LIKELY_LACK.keep(placement, sid, placement.allowed_nodes(sid))
+        preferred = placement.keep_preferred(sid, equipped | {source})
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
         shares = placement.load.shares(placement.load.demand(bundle))
         source_index = indices[source]

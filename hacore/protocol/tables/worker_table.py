@@ -37,7 +37,9 @@ WANT_GUARDED = Fact(
 )
 AT_TARGET = Fact("AT_TARGET", FactSource.LOCAL, "The target is this node.")
 TARGET_OVERDUE = Fact(
-    "TARGET_OVERDUE", FactSource.LOCAL, "The target's LRM has not begun to guard its node within lock_ttl_s."
+    "TARGET_OVERDUE",
+    FactSource.LOCAL,
+    "The target's LRM has not begun to guard its node within lock_ttl_s, or before the move was cancelled.",
 )
 MOVE_DONE = Fact(
     "MOVE_DONE",

@@ -64,7 +64,8 @@ def test_drain_backs_off_and_succeeds_later(sid: str, kind: type) -> None:
     assert kind is Stop or cluster.list_nodes(kind, sid)[:2] == ["n2", "n3"]
     cluster.wait_until(10, lambda: f"{sid} could not be moved to n" in cluster.find_warning(WarningCode.MOVE_FAILED))
     cluster.sim.services.stuck.clear()
-    cluster.wait_until(70, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
+    pause_s = cluster.sim.timing.failback_wait_s(3) if kind is Stop else 70
+    cluster.wait_until(pause_s, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
     assert not cluster.find_warning(WarningCode.MOVE_FAILED)
 
 

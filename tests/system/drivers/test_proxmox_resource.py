@@ -7,19 +7,25 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.drivers.services import ServiceError, proxmox, validate
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.local_host import open_service
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
+from hacore.protocol.requests import Job, Spawn
+from hacore.runtime.workers import Workers
 from hacore.testing import ServiceCalls
+from hacore.trace.recorder import Trace
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
+from tests.support.store_locations import becomes_true
 
 __all__ = ["open_path"]
 
@@ -476,6 +482,23 @@ def test_failed_migration(proxmox_cluster: FakeProxmox, does: str, outcome: Any)
         with pytest.raises(ServiceError, match=f"^vm:100: .*{outcome}"):
             resource.migrate("vm:100", {"migrate_timeout_s": 0.5}, "pve3")
     assert resource.probe("vm:100", {})
+
+
+def test_cancelled_migration_ends_when_its_task_has_cleaned_up(proxmox_cluster: FakeProxmox, tmp_path: Path) -> None:
+    sid = "vm:177"  # other tests must not find its task
+    config = proxmox_cluster.write("pve/nodes/pve1/qemu-server/177.conf", "")
+    proxmox_cluster.write("state.177", "running")
+    task = f"trap ': > {config}; exit 1' TERM; echo 'lock: migrate' > {config}; for i in $(seq 900); do sleep .1; done"
+    proxmox_cluster.write("task", task)
+    proxmox_cluster.write("migrate.does", "bash -c 'exec -a \"task UPID:pve1:1:2:3:qmigrate:177:\" sh task'; exit $?")
+    record = ServiceRecord("migrate", "pve1", "1", "pve3", cancellation="it hangs")
+    with closing(Trace(tmp_path / "trace", "pve1", "lrm")) as trace:
+        workers = Workers("pve1", tmp_path / "pve1", trace)
+        workers.spawn(Spawn(Job("1", sid, "migrate", {}, "pve3")))
+        assert becomes_true(lambda: "lock" in config.read_text())
+        workers.follow(NodeDuties("pve1", Status(services={sid: record}), {}, LrmStatus(), Settings()))
+        assert becomes_true(lambda: bool(workers.peek_outcomes()))
+    assert (workers.peek_outcomes()[0].code, config.read_text()) == ("stuck", "")
 
 
 def test_guest_that_still_runs_here_has_not_migrated(proxmox_cluster: FakeProxmox) -> None:

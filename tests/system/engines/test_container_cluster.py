@@ -41,6 +41,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     assert cluster.b.has(finding)
     cluster.wait_for("the report of the other node", lambda: a.has(finding))
     assert "the start on a may fail" not in a.run("hacore doctor").stdout
+    assert f"{engine} pull {IMAGE}" in a.run("hacore plan node-maintenance a | grep 'cannot leave'").stdout
 
     ready.unlink()
     cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))

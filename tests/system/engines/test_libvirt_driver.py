@@ -199,3 +199,23 @@ def test_guest_is_no_side_effect_of_another_service(machine: EngineMachine, gues
     machine.call("kill", *other)
     assert guest("find_control_group").endswith("web.scope")
     assert machine.has(f"grep 'starting up' {guest('find_output')}")
+
+
+@pytest.mark.parametrize(("key", "private"), [("uuid", "no"), ("usage", "yes")])
+def test_secret_needs_a_definition_and_a_value(
+    machine: EngineMachine, guest: DriverCall, key: str, private: str
+) -> None:
+    names = {"uuid": "0a81f5b2-8403-4b23-88d6-21ccc2f80d6f", "usage": "client.libvirt secret"}
+    auth = f"<auth username='libvirt'><secret type='ceph' {key}='{names[key]}'/></auth>"
+    machine.run_ok(f'sed -i "s|</disk>|{auth}&|" {FILE}')
+    usage = f"<usage type='ceph'><name>{names['usage']}</name></usage>"
+    machine.write("/root/secret.xml", f"<secret private='{private}'><uuid>{names['uuid']}</uuid>{usage}</secret>")
+    steps = ["secret-define /root/secret.xml"]
+    if private == "no":  # libvirt does not show whether a private secret has a value
+        steps.append(f"secret-set-value {names['uuid']} YWJj")
+    for step in steps:
+        with pytest.raises(ServiceError, match=f"lacks the secret {names[key]}"):
+            guest("check_prerequisites")
+        machine.run_ok(f"virsh {step}")
+    guest("check_prerequisites")
+    machine.run_ok(f"virsh secret-undefine {names['uuid']}")

@@ -152,6 +152,48 @@ def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     move.check_end(move.source, was_rebooted=False)
 
 
+def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
+    move.begin()
+    move.target.run_ok(f"hacore migrate {SID} --cancel --wait {MAX_WAIT_S}")
+    move.check_end(move.source, was_rebooted=False)
+
+
+def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
+    move.begin()
+    move.hold_last_step()
+    move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
+    move.source.run_ok(f"hacore migrate {SID} --cancel")
+    move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
+    move.target.run_ok("pkill -CONT -x libvirtd")
+    move.check_end(move.target, was_rebooted=False)
+
+
+def test_stop_aborts_a_migration(move: Move) -> None:
+    move.begin()
+    move.source.run_ok(f"hacore stop {SID} --wait {MAX_WAIT_S} && hacore start {SID}")
+    move.check_end(move.source, was_rebooted=True)
+
+
+def test_slow_migration_is_not_stalled(move: Move) -> None:
+    move.source.run_ok(f"hacore set {SID} --set stall_timeout_s=12")
+    move.begin()
+    move.source.run_ok(f"hacore set {SID} --set stall_timeout_s=")
+    move.check_end(move.target, was_rebooted=False)
+
+
+@pytest.mark.parametrize("side", ["target", "source"])
+def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
+    """A stopped QEMU answers libvirt as little as one that waits for its disk."""
+    move.source.run_ok(f"hacore set {SID} --set stall_timeout_s=12")
+    move.begin()
+    move.wait_for("progress", move.source, "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
+    getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout_s=")
+    move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
+    move.wait_for("the cause", move.source, "hacore status | grep 'may have interrupted it.*no progress for 12 s'")
+    move.source.run_ok(f"pkill -CONT -f '{QEMU}'")
+    move.check_end(move.source, was_rebooted=False)
+
+
 def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
     move.source.run_ok("virsh dumpxml --migratable web > /srv/shared/web.xml")
     move.target.run_ok("virsh define /srv/shared/web.xml")

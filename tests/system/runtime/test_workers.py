@@ -363,3 +363,18 @@ def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNod
         with record.open("r+b", buffering=0):
             record.unlink()
     assert becomes_true(lambda: not node.workers.list_jobs())
+
+
+def test_failed_stop_for_a_move_is_reported_instead_of_its_consequence(node: WorkerNode) -> None:
+    members = {"members": [SID, ADDRESS], "it": CONFIG, "address": {"agent": "test:address"}}
+    (node.directory / "monitor").write_text("7\n")
+    (node.directory / "fail-stop").write_text("1")
+    agent = node.directory / "ocf/resource.d/test/it"
+    agent.write_text(agent.read_text().replace("&& echo 7 > monitor ", ""))  # it survives the stop
+    for state in ("started", "relocate"):
+        node.workers.spawn(Spawn(Job("request_id", "group:all", state, members)))
+        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
+        (outcome,) = node.workers.collect_outcomes(CollectOutcomes())
+    assert (outcome.code, node.addresses()) == ("stuck", [])
+    assert outcome.problem
+    assert outcome.problem.reason.startswith(f"{SID}: ")

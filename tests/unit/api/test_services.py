@@ -192,6 +192,36 @@ def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCl
     assert codes(api.enable_maintenance("node1")) == ["start_may_fail"]
 
 
+def test_only_a_certain_lack_refuses_a_move(api: Cluster, cluster: FakeCluster) -> None:
+    lack = {"reason": "no image", "is_per_node": True}
+    cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: lack})
+    assert "the start on node2 would fail: no image" in cluster.run_refused("relocate", WEB, "node2")
+    assert not api.plan().relocate(WEB, "node2").is_possible
+    assert api.plan().node_down("node1").nodes[WEB] == "node3"
+    cluster.put(PREREQUISITES_REPORT.key("node3"), {WEB: lack})
+    assert "no image" in api.plan().node_down("node1").stranded[WEB]
+    cluster.put("machine/node2", {})  # it has booted since
+    assert codes(api.relocate(WEB, "node2")) == ["start_may_fail"]
+
+
+@pytest.mark.parametrize(("node", "is_done"), [("node1", True), ("node2", False)])
+def test_cancellation_is_done_only_if_the_service_has_stayed(
+    api: Cluster, cluster: FakeCluster, node: str, is_done: bool
+) -> None:
+    status = {"nodes": {"node1": "online", "node2": "online"}}
+    record = {"state": "migrate", "node": "node1", "request_id": "9", "target": "node2"}
+    cluster.put(STATUS, {**status, "services": {WEB: record}})
+    for command in (["status"], ["why", "waiting", WEB]):
+        assert f"hacore migrate {WEB} --cancel" in " ".join(cluster.run(*command).stdout.split())
+    cluster.run_ok("migrate", WEB, "--cancel")
+    assert cluster.value(COMMANDS)["queue"][0]["text"] == f"cancel-move {WEB}"
+    operation = api.cancel_migration(WEB)
+    cluster.put(COMMANDS, {})
+    assert operation.progress().done is None
+    cluster.put(STATUS, {**status, "services": {WEB: {"state": "started", "node": node, "request_id": "10"}}})
+    assert operation.progress().done is is_done
+
+
 def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
     cluster.put(RULES, {"home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}}})
     assert codes(api.migrate(WEB, "node2")) == ["will_not_stay"]

@@ -208,6 +208,10 @@ EXAMPLES: dict[WarningCode, Example] = {
         documents={COMMANDS: {"last_id": 1, "queue": [{"id": 1, "text": f"stop {WEB} 5"}]}}
     ),
     WarningCode.WATCHDOG_FALLBACK: Example(documents={"softdog/node1": True}),
+    WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
+    WarningCode.MOVE_INTERRUPTED: Example(
+        record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}
+    ),
     WarningCode.START_MAY_FAIL: Example(documents={"prerequisites/node2": {WEB: "no image"}}),
 }
 

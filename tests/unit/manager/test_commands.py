@@ -62,7 +62,7 @@ def test_command_is_split_into_verb_and_arguments(text: str, words: list[str]) -
 
 
 def test_every_command_of_the_grammar_is_tested() -> None:
-    others = ["migrate", "relocate", "stop", "fence", "confirm-off", "disarm-ha", "arm-ha"]
+    others = ["migrate", "relocate", "cancel-move", "stop", "fence", "confirm-off", "disarm-ha", "arm-ha"]
     pairs = ["enable-node-maintenance", "disable-node-maintenance", "shutdown-cluster", "resume-cluster"]
     assert set(COMMAND_ARGUMENTS) == {*others, *pairs}
 

@@ -106,6 +106,7 @@ def move_cases(state: str) -> list[ServiceCase]:
     kept = {"maintenance_node": "n1", "failed_nodes": ["n3"]}
     stayed = {"node": "n1", "failed_nodes": ["n3"]}
     failed = {} if state == "request_start_balance" else {"failed_target": "n2"}
+    interrupted = {"was_stopped_for_move": True} if state == "relocate" else {}
     moving = {"target": "n2"} if state == "migrate" else {}
     arrived = record("new", arrived=True) if state == "migrate" else record("started")
     stopped = (
@@ -134,7 +135,7 @@ def move_cases(state: str) -> list[ServiceCase]:
             can_migrate_live=True,
         ),
         ServiceCase(f"{row}.wrong_node", before, record("error", **stayed, **moving), lrm_result="wrong_node"),
-        ServiceCase(f"{row}.failed", before, record("started", **stayed, **failed), lrm_result="stuck"),
+        ServiceCase(f"{row}.failed", before, record("started", **stayed, **failed, **interrupted), lrm_result="stuck"),
         ServiceCase(
             f"{row}.failed_stop",
             before,
@@ -441,7 +442,7 @@ CASES = [
     ServiceCase(
         "service.stopped.migrate",
         record("stopped"),
-        record("migrate", node="n1", target="n2"),
+        record("migrate", node="n1", target="n2", is_cold_move=True),
         can_migrate_live=True,
         requested_state="stopped",
         command="migrate {sid} n2",

@@ -1,13 +1,13 @@
 """When a node collects a report, and when it writes one."""
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from hacore.config.directory import create, read_documents
 from hacore.config.machine import open_store
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import PREREQUISITES_REPORT
+from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.documents.schema import LrmStatus, Resource, Settings, Status
 from hacore.drivers.stores import Store, StoreError
 from hacore.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
@@ -22,18 +22,18 @@ def make_duties(resources: dict[str, Resource]) -> NodeDuties:
 IDLE = make_duties({})
 
 
-class FakeCollector(Collector[dict[str, str]]):
+class FakeCollector(Collector[dict[str, Lack | str]]):
     report = PREREQUISITES_REPORT
 
-    def __init__(self, collect: Callable[[], dict[str, str]], interval_s: float = 0.0) -> None:
+    def __init__(self, collect: Callable[[], dict[str, Lack | str]], interval_s: float = 0.0) -> None:
         self._collect, self.interval_s = collect, interval_s
 
-    def collect(self, _duties: NodeDuties, /) -> dict[str, str]:
+    def collect(self, _duties: NodeDuties, /) -> dict[str, Lack | str]:
         return self._collect()
 
 
 class Node:
-    def __init__(self, directory: Path, collector: Collector[dict[str, str]]) -> None:
+    def __init__(self, directory: Path, collector: Collector[dict[str, Lack | str]]) -> None:
         create(directory, ["node1"], {})
         self.directory = directory
         self.is_store_down = False
@@ -45,7 +45,7 @@ class Node:
             raise StoreError("down")
         return open_store(self.directory, 30.0)
 
-    def update(self, duties: NodeDuties = IDLE) -> dict[str, str]:
+    def update(self, duties: NodeDuties = IDLE) -> dict[str, Lack | str]:
         """End a round, wait for the update that it has begun, and return the published report."""
         self.publisher.observe(duties)
         for thread in threading.enumerate():
@@ -55,7 +55,7 @@ class Node:
 
 
 def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
-    reports = iter([{"a": "1"}, {"a": "1"}, {"a": "2"}])
+    reports: Iterator[dict[str, Lack | str]] = iter([{"a": "1"}, {"a": "1"}, {"a": "2"}])
     node = Node(tmp_path, FakeCollector(reports.__next__))
     assert node.update() == {"a": "1"}
     written = read_documents(tmp_path, KEY)[KEY]
@@ -65,7 +65,7 @@ def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
 
 
 def test_report_is_collected_once_per_interval(tmp_path: Path) -> None:
-    reports = iter([{"a": "1"}, {"a": "2"}])
+    reports: Iterator[dict[str, Lack | str]] = iter([{"a": "1"}, {"a": "2"}])
     node = Node(tmp_path, FakeCollector(reports.__next__, 1000.0))
     assert [node.update(), node.update()] == [{"a": "1"}, {"a": "1"}]
 
@@ -80,7 +80,7 @@ def test_failed_write_is_repeated(tmp_path: Path) -> None:
 
 
 def test_exception_is_logged_once(tmp_path: Path) -> None:
-    node = Node(tmp_path, FakeCollector(list[dict[str, str]]().pop))
+    node = Node(tmp_path, FakeCollector(list[dict[str, Lack | str]]().pop))
     assert [node.update(), node.update()] == [{}, {}]
     (warning,) = node.warnings
     assert KEY in warning
@@ -90,7 +90,7 @@ def test_collection_that_hangs_delays_no_round_and_is_not_repeated(tmp_path: Pat
     may_end = threading.Event()
     calls: list[None] = []
 
-    def collect() -> dict[str, str]:
+    def collect() -> dict[str, Lack | str]:
         calls.append(None)
         may_end.wait()
         return {}

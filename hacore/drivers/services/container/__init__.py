@@ -38,6 +38,7 @@ from hacore.drivers.services.container.container_engine import (
     require_mounts,
 )
 from hacore.drivers.services.execution import await_turn, pause, wait_until
+from hacore.drivers.services.execution.helper_process import HelperTimeoutError
 from hacore.drivers.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 from hacore.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
 from hacore.evidence.verdicts import judge
@@ -51,6 +52,7 @@ from hacore.operations.driver import (
     Containment,
     Inspectable,
     Lockable,
+    NotProvisionedError,
     Packaged,
     SelfChecking,
     ServiceError,
@@ -403,8 +405,10 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
     for image in required_images:
         try:
             engine.call("image", "inspect", "--format={{.Id}}", image)
+        except HelperTimeoutError:
+            raise
         except ServiceError as problem:
-            raise ServiceError(f"{problem}; run `{program} pull {image}`") from None
+            raise NotProvisionedError(f"{problem}; run `{program} pull {image}`") from None
     require_mounts(engine, layouts)
     return project
 

@@ -145,7 +145,8 @@ class Engine:
         try:
             result = run(self.sid, (self.program, *words), timeout_s, variables)
         except HelperTimeoutError:
-            raise ServiceError(f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s") from None
+            text = f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s"
+            raise HelperTimeoutError(text) from None
         if result.code != 0:
             errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)
             lines = [line for line in errors.splitlines() if not re.match("$|Error: executing |See '", line)]

@@ -31,6 +31,8 @@ class OperationThread(Task):
         """Once this is set, the thread kills its command, and ends when nothing of that command is left."""
         self.seen_s = now_s()
         """When the thread last checked whether it is cancelled, or when its pause ends."""
+        self.is_move_cancelled = False
+        """Whether the driver should abort a migration. The thread continues, and reports where the service is."""
 
     def run(self) -> None:
         with suppress(CancelledError):
@@ -49,6 +51,12 @@ def raise_if_cancelled() -> None:
         thread.seen_s = now_s()
         if thread.cancelled.is_set():
             raise CancelledError
+
+
+def is_move_cancelled() -> bool:
+    """Whether the migration of the calling thread should be aborted."""
+    thread = current_operation()
+    return thread is not None and thread.is_move_cancelled
 
 
 def pause(duration_s: float) -> None:

@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -107,6 +107,7 @@ GRACE_S = 2.0
 KILL_WAIT_S = 1.0
 """How long to wait for a helper's exit after SIGKILL: it may be in an uninterruptible sleep."""
 CANCEL_POLL_INTERVAL_S = 0.02
+WATCH_INTERVAL_S = 1.0
 OUTPUT_CAP_BYTES = 1024 * 1024
 """Of longer output, only the last part is kept."""
 OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
@@ -160,10 +161,12 @@ def run(
     *,
     leaves_daemons: bool = False,
     kills_rest: bool = False,
+    watch: Callable[[], None] = lambda: None,
 ) -> ProcessResult:
     """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
     cgroup.procs is ``cgroup``. Daemons that the helper leaves are kept in the cgroup if ``leaves_daemons`` is set.
-    With ``kills_rest``, what the helper leaves in its process group is killed.
+    With ``kills_rest``, what the helper leaves in its process group is killed. ``watch`` is called once per
+    WATCH_INTERVAL_S, and ends the helper early by raising :class:`ServiceError`.
 
     Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
     may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
@@ -188,7 +191,7 @@ def run(
     received = {child.stdout: b"", child.stderr: b""}
     pidfd = open_pidfd(child.pid)
     try:
-        if not _read_until_exit(pidfd, received, timeout_s):
+        if not _watch_until_exit(child.pid, pidfd, received, timeout_s, watch):
             _terminate(child.pid, pidfd, received)
             text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
             output, errors = (data.decode(errors="replace") for data in received.values())
@@ -226,6 +229,22 @@ def _cgroup_prefix(cgroup: Path | None, *, leaves_daemons: bool) -> list[str]:
         return []
     keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)] if leaves_daemons else []
     return [*_ENTER_CGROUP_COMMAND, str(cgroup), *keep_daemons]
+
+
+def _watch_until_exit(
+    pid: int, pidfd: int, output: dict[IO[bytes], bytes], within_s: float, watch: Callable[[], None]
+) -> bool:
+    """Like :func:`_read_until_exit`, with regular calls of ``watch``."""
+    until_s = now_s() + within_s
+    while not _read_until_exit(pidfd, output, min(WATCH_INTERVAL_S, until_s - now_s())):
+        if now_s() >= until_s:
+            return False
+        try:
+            watch()
+        except ServiceError:
+            _terminate(pid, pidfd, output)
+            raise
+    return True
 
 
 def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float) -> bool:

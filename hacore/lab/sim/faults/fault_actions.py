@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
+from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.lab.sim.cluster_state import list_parts, name_part
@@ -80,6 +81,7 @@ class FaultActions:
         self.actions["hanging_disk"] = partial(self._disable_node, self._hang_disk)
         self.actions["hanging_job"] = partial(self._disable_node, self._hang_jobs)
         self.actions["unstoppable"] = self._block_stops_for_good
+        self._add_faults_of_moves()
         self.has_lasting_faults = False
         """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
         self._disabled_nodes: set[str] = set()
@@ -91,6 +93,10 @@ class FaultActions:
             node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
             node.hanging.clear()
         self._disabled_nodes.clear()
+        self.sim.services.stalling.clear()
+        for name in sorted({name for name, _ in self.sim.services.missing_images}):
+            self.sim.write(PREREQUISITES_REPORT.key(name), {})
+        self.sim.services.missing_images.clear()
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
@@ -138,6 +144,31 @@ class FaultActions:
     def _shut_down_cluster(self) -> str:
         self.has_lasting_faults = True
         return self._give_command(self.rng.choice(["shutdown-cluster", "resume-cluster"]))
+
+    def _add_faults_of_moves(self) -> None:
+        self.actions["stalled_move"] = self._stall_move
+        self.actions["cancel_move"] = lambda: self._give_command(f"cancel-move {self._pick_sid()}")
+        self.actions["missing_image"] = lambda: self.remove_image(self._pick_node(), self._pick_sid())
+
+    def _stall_move(self) -> str:
+        sid = self._pick_sid()
+        self.sim.services.stalling.add(sid)
+        command = self._give_command(f"migrate {sid} {self._pick_node()}")
+        return f"{command}; its next live move makes no progress"
+
+    def remove_image(self, name: str, sid: str) -> str:
+        """Let the service's starts fail on a node, which reports that after a while."""
+        missing = self.sim.services.missing_images
+
+        def report() -> None:
+            sids = sorted(it for node, it in missing if node == name)
+            lacks = {it: Lack("no image", is_per_node=True, has_earlier_parts=it.startswith("group:")) for it in sids}
+            self.sim.write(PREREQUISITES_REPORT.key(name), dump(lacks))
+
+        missing.add((name, sid))
+        self.sim.schedule(self._draw_duration_s(), report)
+        self.has_lasting_faults = True
+        return f"{name} loses the image of {sid}"
 
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()

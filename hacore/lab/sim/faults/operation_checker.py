@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import product
 from typing import Any, TypeVar
 
-from hacore.documents.node_reports import describe_defects, read_current
+from hacore.documents.node_reports import PREREQUISITES_REPORT, describe_defects, read_current
 from hacore.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -266,7 +266,8 @@ class OperationChecker:
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
         has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
-        return self._is_healthy(node) and has_data and is_allowed and passes_checks and has_place
+        has_images = self.sim.services.missing_images.isdisjoint(product([name], wanted))
+        return self._is_healthy(node) and has_data and has_images and is_allowed and passes_checks and has_place
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
@@ -395,7 +396,7 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
     yield from (f"rule {id_}:" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
-    if can_resume:
+    if can_resume and sid not in PREREQUISITES_REPORT.read(before, new.target):
         yield from _find_optional_reasons(before, sid, new.target)
 
 

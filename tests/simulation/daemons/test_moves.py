@@ -1,0 +1,244 @@
+"""Moves that hang, that fail, or that could not end in a running service."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from hacore.api.control import plan_command
+from hacore.daemons.assignments import MAX_WORKERS
+from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
+from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.explain.cluster_view import ClusterView
+from hacore.explain.conditions import find_conditions
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.request_handlers import STALL_S
+from hacore.lab.sim.simulated_host import describe_service
+from hacore.manager.dry_run import plan
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+VM, APP, DB, GROUP = "vm:101", "ct:102", "ct:103", "group:1"
+DRAIN = "enable-node-maintenance n1"
+SOON_S = STALL_S / 2
+NO_IMAGE = Lack("no image", is_per_node=True)
+
+
+class MovingCluster(SimulatedCluster):
+    """The first service runs on n1."""
+
+    def give(self, command: str) -> None:
+        self.operator.give_command(command)
+        self.sim.run(6)
+
+    def stall(self, command: str = f"migrate {VM} n2", *others: str) -> None:
+        self.sim.services.stalling.update((VM, *others))
+        self.operator.give_command(command)
+        self.wait_until(10, lambda: not self.sim.services.stalling)
+
+    def add(self, *sids: str) -> None:
+        for sid in sids:
+            self.operator.configure(sid, Resource("n1"))
+        self.wait_until(20, lambda: self.operator.is_running(*sids))
+
+    def report(self, sid: str, lack: Lack | str, *nodes: str) -> None:
+        for node in nodes:
+            self.sim.write(PREREQUISITES_REPORT.key(node), dump({sid: lack}))
+
+    def wait_for(self, sid: str, node: str, within_s: float = SOON_S) -> None:
+        self.wait_until(within_s, lambda: self.operator.is_running(sid) and self.operator.find_nodes(sid) == [node])
+
+    def assert_left_alone(self, sid: str, duration_s: float = 15) -> None:
+        self.assert_never(duration_s, lambda: not self.operator.is_running(sid))
+
+    def read_view(self) -> ClusterView:
+        return ClusterView(self.sim.store.read(("",)), self.sim.now, has_master=True)
+
+    def describe_waits(self) -> str:
+        return "; ".join(it.problem for it in find_conditions(self.read_view()) if it.code.is_waited_for)
+
+
+# ---------------------------------------------------------------------------------------------------- cancellation
+
+
+def test_cancelled_drain_continues_only_after_a_long_pause() -> None:
+    cluster = MovingCluster(VM)
+    cluster.stall(DRAIN)
+    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.wait_for(VM, "n1")
+    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.assert_left_alone(VM, 50)
+    assert "cancelled, because an operator" in cluster.describe_waits()
+    assert "refusals" not in cluster.operator.status
+    cluster.wait_for(VM, "n2", 30)
+
+
+@pytest.mark.parametrize(
+    "stop",
+    [
+        lambda cluster: cluster.operator.give_command(f"stop {VM} 5"),
+        lambda cluster: cluster.operator.give_command("shutdown-cluster"),
+        lambda cluster: cluster.operator.request(VM, "disabled"),
+    ],
+)
+def test_stop_does_not_wait_for_a_move(stop: Callable[[MovingCluster], None]) -> None:
+    cluster = MovingCluster(VM)
+    cluster.stall()
+    stop(cluster)
+    cluster.wait_until(SOON_S, lambda: cluster.operator.service_state(VM) == "stopped")
+
+
+def test_stop_does_not_wait_for_the_moves_of_other_services() -> None:
+    cluster, others = MovingCluster(VM), [f"vm:{number}" for number in range(1, MAX_WORKERS)]
+    cluster.add(*others, "vm:last")
+    cluster.stall(DRAIN, *others)
+    cluster.operator.give_command("stop vm:last 5")
+    cluster.wait_until(SOON_S, lambda: cluster.operator.service_state("vm:last") == "stopped")
+
+
+def test_drain_tries_another_node_when_its_target_fails() -> None:
+    cluster = MovingCluster(VM)
+    cluster.stall(DRAIN)
+    cluster.sim.power_off("n2", "power")
+    cluster.wait_for(VM, "n3", STALL_S - 1)
+
+
+def test_move_that_waits_for_its_target_is_cancelled_with_its_companion() -> None:
+    cluster = MovingCluster(VM)
+    cluster.add("vm:2")
+    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([VM, "vm:2"], "positive")}))
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 60)
+    cluster.operator.give_command(f"migrate {VM} n2")
+    cluster.wait_until(5, lambda: cluster.operator.service_state("vm:2") == "migrate")
+    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.wait_until(3, lambda: cluster.operator.is_running(VM, "vm:2"))
+
+
+def test_queued_move_is_cancelled() -> None:
+    cluster = MovingCluster(VM)
+    cluster.operator.give_command(f"migrate {VM} n2")
+    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.assert_left_alone(VM)
+
+
+# ---------------------------------------------------------------------------------------------------- failed moves
+
+
+@pytest.mark.parametrize("sid", [APP, GROUP])
+def test_failed_stop_is_not_repeated_soon_and_is_no_exit(sid: str) -> None:
+    cluster = MovingCluster(sid)
+    cluster.sim.services.stuck.add(sid)
+    cluster.give(DRAIN)
+    cluster.wait_for(sid, "n1")
+    cluster.assert_left_alone(sid, 45)
+    assert cluster.read_view().services[sid].exits == 0
+
+
+def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> None:
+    cluster = MovingCluster(VM)
+    cluster.stall(DRAIN)
+    cluster.sim.services.crash("n1", VM, VM)
+    cluster.wait_for(VM, "n1", 2 * STALL_S)
+    cluster.assert_left_alone(VM, 45)
+
+
+# ------------------------------------------------------------------------------------------ what an LRM would refuse
+
+
+def prefer_n2(cluster: MovingCluster) -> None:
+    cluster.sim.write(RULES, dump({"home": NodeAffinity([APP], {"n2": 1})}))
+
+
+def rebalance(cluster: MovingCluster) -> None:
+    cluster.operator.configure(DB, Resource("n1", rebalance=False))
+    nodes = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.sim.nodes}
+    cluster.sim.write(STATIC_STATS, {"nodes": nodes, "services": {it: {"maxcpu": 1, "maxmem": 1} for it in (APP, DB)}})
+    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True})
+
+
+@pytest.mark.parametrize("cause", [prefer_n2, rebalance, lambda cluster: cluster.operator.give_command(DRAIN)])
+def test_optional_move_waits_for_the_image(cause: Callable[[MovingCluster], None]) -> None:
+    cluster = MovingCluster(APP)
+    cluster.report(APP, NO_IMAGE, "n2", "n3")
+    cause(cluster)
+    cluster.assert_left_alone(APP)
+    cluster.sim.write(PREREQUISITES_REPORT.key("n2"), {})
+    cluster.wait_for(APP, "n2")
+
+
+def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> None:
+    cluster = MovingCluster(APP)
+    cluster.add(DB)
+    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([APP, DB], "positive")}))
+    cluster.give(DRAIN)
+    cluster.report(DB, NO_IMAGE, "n1")
+    cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.assert_left_alone(APP)
+
+
+@pytest.mark.parametrize(
+    ("lack", "is_drained", "is_obeyed"),
+    [
+        (NO_IMAGE, False, False),
+        (Lack("no file"), False, False),
+        (Lack("no image", is_per_node=True, has_earlier_parts=True), False, True),
+        (Lack("no file", has_earlier_parts=True), True, True),
+        ("timed out", True, True),
+    ],
+)
+def test_effect_of_a_lack_depends_on_its_certainty(lack: Lack | str, is_drained: bool, is_obeyed: bool) -> None:
+    cluster = MovingCluster(APP)
+    cluster.report(APP, lack, "n2", "n3")
+    assert plan_command(cluster.read_view().snapshot, DRAIN).is_possible == is_drained
+    cluster.give(DRAIN)
+    assert (cluster.operator.find_nodes(APP) != ["n1"]) == (str(lack) not in cluster.describe_waits()) == is_drained
+    cluster.give(f"relocate {APP} n3")
+    assert (cluster.operator.find_nodes(APP) == ["n3"]) == is_obeyed
+
+
+@pytest.mark.parametrize(("lacking", "node"), [(["n2"], "n3"), (["n2", "n3"], "n2")])
+def test_recovery_prefers_a_node_with_the_image_but_waits_for_none(lacking: list[str], node: str) -> None:
+    cluster = MovingCluster(APP)
+    cluster.report(APP, NO_IMAGE, *lacking)
+    prefer_n2(cluster)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_for(APP, node, 60)
+
+
+def test_report_does_not_hold_a_service_that_a_stuck_shutdown_has_stopped() -> None:
+    cluster = MovingCluster(APP)
+    cluster.add(DB)
+    cluster.report(APP, NO_IMAGE, "n2", "n3")
+    cluster.sim.services.stuck.add(DB)
+    cluster.sim.ends_slow_shutdowns = False
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.wait_for(APP, "n2", 60)
+
+
+def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
+    cluster, reason = MovingCluster(APP, DB), f"{APP} starts only after {DB}, which does not run"
+    cluster.add(VM)
+    cluster.give(f"stop {DB} 5")
+    cluster.sim.write(RULES, dump({"order": StartOrder([APP, VM], [DB], strict=True)}))
+    snapshot = cluster.read_view().snapshot
+    assert plan_command(snapshot, DRAIN).stranded == {APP: f"cannot leave n1: {reason}"}
+    assert reason in plan(snapshot, lambda it: it, ["n1"], describe=describe_service).stranded[APP]
+    cluster.operator.give_command(f"migrate {APP} n3")
+    cluster.operator.give_command(DRAIN)
+    cluster.assert_left_alone(APP)
+    assert cluster.operator.status["refusals"][0]["reason"] == reason
+    assert reason in cluster.describe_waits()
+    assert cluster.sim.nodes["n1"].running == {APP}
+    cluster.operator.request(DB, "started")
+    cluster.wait_for(APP, "n3")
+
+
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(30)]
+)
+def test_run_with_faults_of_moves_passes(seed: int) -> None:
+    kinds = ("stalled_move", "cancel_move", "missing_image", "migrate", "maintenance", "rules", "stop", "power", "kill")
+    FaultRun(seed, assign_round_robin(4, 3), fault_kinds=kinds).run()

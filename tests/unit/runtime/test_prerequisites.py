@@ -1,0 +1,30 @@
+"""What a node reports about the things that it lacks for a start."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.node_reports import Lack
+from hacore.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.reports.collectors import PrerequisiteCollector
+
+
+def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    guest = {"file": str(tmp_path / "web.xml")}
+    group = {"members": ["proc:disk", "libvirt:web"], "disk": {"command": "x"}, "web": guest}
+    resources = {"libvirt:web": Resource("n1", config=guest), "group:all": Resource("n1", config=group)}
+    collector, path = PrerequisiteCollector(tmp_path), os.environ["PATH"]
+
+    def collect() -> list[tuple[bool, bool]]:
+        lacks = collector.collect(NodeDuties("n1", Status(), resources, LrmStatus(), Settings())).values()
+        return [(lack.is_per_node, lack.has_earlier_parts) for lack in lacks if isinstance(lack, Lack)]
+
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert collect() == [(True, False), (True, True)]
+    monkeypatch.setenv("PATH", f"{tmp_path}:{path}")
+    (tmp_path / "virsh").touch(0o755)
+    assert collect() == [(False, False), (False, True)]
+    (tmp_path / "web.xml").write_text("<domain><name>web</name></domain>")
+    assert collect() == []
