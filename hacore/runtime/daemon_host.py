@@ -91,8 +91,14 @@ class SignalInbox:
 
     def __init__(self, wake: threading.Event) -> None:
         self.pending = {os.environ.pop(REQUEST_VARIABLE, "")} - {""}
+        self.delivered = frozenset[str]()
+        """Those that the daemon has received. It may postpone them."""
         self._wake = wake
         self._notices = SimpleQueue[None]()
+
+    def deliver(self, _: PendingSignals) -> frozenset[str]:
+        self.delivered = frozenset(self.pending)
+        return self.delivered
 
     def open(self) -> None:
         """Handle the signals from now on."""
@@ -140,7 +146,7 @@ class DaemonHost(ABC, Generic[D]):
         self.handlers: Handlers = {
             Clock: lambda _: now_s(),
             WallClock: lambda _: time_of_day_s(),
-            PendingSignals: lambda _: frozenset(self.signals.pending),
+            PendingSignals: self.signals.deliver,
             Read: self._read,
             Transact: self._transact,
             RowFired: lambda request: self.history.observe(request, None),
@@ -197,7 +203,7 @@ class DaemonHost(ABC, Generic[D]):
             began_s = now_s()
             until_s = min(until_s, began_s + time_to_turn_s(self.daemon, began_s, time_of_day_s()))
         poll_interval_s = inf if self.config.store.reports_changes else POLL_INTERVAL_S
-        while (left_s := until_s - now_s()) > 0 and self.signals.pending == self.daemon.signals:
+        while (left_s := until_s - now_s()) > 0 and self.signals.pending == self.signals.delivered:
             self.check_sleep()
             if self.wake.wait(min(poll_interval_s, left_s)):
                 break
