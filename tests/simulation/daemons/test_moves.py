@@ -240,5 +240,16 @@ def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     "seed", [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(30)]
 )
 def test_run_with_faults_of_moves_passes(seed: int) -> None:
-    kinds = ("stalled_move", "cancel_move", "missing_image", "migrate", "maintenance", "rules", "stop", "power", "kill")
+    kinds = (
+        "stalled_move",
+        "cancel_move",
+        "missing_image",
+        "migrate",
+        "maintenance",
+        "prefer",
+        "order",
+        "stop",
+        "power",
+        "kill",
+    )
     FaultRun(seed, assign_round_robin(4, 3), fault_kinds=kinds).run()
