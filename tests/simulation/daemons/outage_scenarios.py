@@ -42,6 +42,7 @@ class OutageCluster(CheckedCluster):
     def join(self, name: str) -> None:
         self.sim.nodes[name] = node = Node(name)
         self.sim.services.running[name] = node.running
+        self.sim.timings[name] = self.sim.timing
         self.sim.write(MEMBERS, list(self.sim.nodes))
         self.sim.boot(name)
 
