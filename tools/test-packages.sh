@@ -30,7 +30,7 @@ build-essential # dpkg-buildpackage insists
 man-db          # shows its manual page
 fence-agents    # power fencing: which agents can be used, and how they fail
 postgresql      # docs/howto/postgresql.md
-psmisc          # used by the agent Filesystem
+psmisc kmod     # used by the agent Filesystem
 e2fsprogs       # the shared disk of the guides
 nginx           # docs/howto/web-server.md
 nfs-ganesha-vfs # docs/howto/nfs.md: the server
