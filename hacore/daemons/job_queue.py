@@ -318,6 +318,8 @@ class JobQueue:
         if outcome.code == "busy":
             if not outcome.busy:  # the worker has only cleared the way for a stop
                 self.stops.attempted.discard(job.sid)
+            elif outcome.busy.is_upgrade and job.purpose is Purpose.SHUTDOWN:
+                self.stops.postpone(job.sid)
         elif job.purpose is Purpose.UPKEEP:
             return
         elif job.purpose is Purpose.SHUTDOWN:

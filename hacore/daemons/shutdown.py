@@ -134,6 +134,11 @@ class ShutdownStops:
         if job.purpose is Purpose.SHUTDOWN:
             self.attempted.add(job.sid)
 
+    def postpone(self, sid: str) -> None:
+        """Record that a stop must wait. So do the stops after it in the order, but not the moves of other services."""
+        self.attempted.discard(sid)
+        self.failed.add(sid)
+
     def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
         """Return the services for which no attempt to stop them has ended."""
         return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}

@@ -220,6 +220,8 @@ class WarningCode(StrEnum):
     """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service returns to its preferred node later, because that node has failed recently."""
+    COMPANIONS_APART = auto(), Subject.SERVICE, Severity.WARNING
+    """The service runs on another node than one with which it must stay, and neither is moving."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -564,6 +566,11 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore migrate` for another service"
         yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}: {service.shortage}", remedy)
+    companions = {it: view.services[it] for it in view.rules.companions(sid) if it in view.services}
+    if service.running and (apart := [it for it, at in companions.items() if at.running and at.node != service.node]):
+        problem = f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together"
+        remedy = f"to see what prevents the move, run `hacore plan relocate {apart[0]} {service.node}`"
+        yield Condition(WarningCode.COMPANIONS_APART, sid, problem, remedy)
     if sid not in view.rejections:
         return
     for rejection in view.rejections[sid]:

@@ -146,7 +146,8 @@ class ServiceStep:
         failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
         if failure in state.new_failures or failure in state.observations.fresh_failures:
             return True
-        waits_long = self.old.was_stopped_for_move or self.old.cancellation != ""
+        is_shutting_down = self.condition.in_maintenance and not self.condition.is_maintenance_requested
+        waits_long = self.old.was_stopped_for_move or (self.old.cancellation != "" and not is_shutting_down)
         return waits_long and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:

@@ -253,3 +253,13 @@ def test_run_with_faults_of_moves_passes(seed: int) -> None:
         "kill",
     )
     FaultRun(seed, assign_round_robin(4, 3), fault_kinds=kinds).run()
+
+
+def test_cancelled_move_does_not_keep_a_guest_from_leaving_for_a_shutdown() -> None:
+    cluster = MovingCluster(VM)
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
+    cluster.stall()
+    cluster.give(f"cancel-move {VM}")
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.assert_never(50, lambda: not cluster.operator.find_nodes(VM))
+    assert not cluster.sim.nodes["n1"].powered

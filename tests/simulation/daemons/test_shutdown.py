@@ -167,6 +167,16 @@ def test_services_that_cannot_move_away_are_stopped(seed: int) -> None:
     assert "services_killed" not in cluster.events
 
 
+def test_package_upgrade_does_not_change_the_order_of_stops() -> None:
+    cluster = ShutdownCluster(DB)
+    cluster.add_application("n1")
+    cluster.sim.services.hanging.clear()
+    cluster.sim.services.upgrades.add(("n1", APP))
+    cluster.sim.schedule(20, cluster.sim.services.upgrades.clear)
+    cluster.shut_down("n1")
+    assert cluster.log == [f"stop {APP} on n1", f"stop {DB} on n1"]
+
+
 def test_guest_that_arrives_during_a_shutdown_is_stopped() -> None:
     cluster = ShutdownCluster("vm:1", WEB)
     cluster.sim.services.hanging.add(WEB)

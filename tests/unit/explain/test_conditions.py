@@ -26,11 +26,12 @@ from hacore.operations.service import Service
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.protocol.requests import WHOLE, Document, Snapshot
 from tests.unit.cli.conftest import cluster
-from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report, resource
 
 __all__ = ["cluster"]
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
+RUNNING = {"state": "started", "node": "node1", "request_id": "1", "running": True}
 SUBJECTS = {
     Subject.CLUSTER: "",
     Subject.DOCUMENT: RULES,
@@ -63,7 +64,7 @@ class Example:
     """Fields of the ``ClusterView``."""
 
     def build_documents(self) -> dict[str, Any]:
-        record = {"state": "started", "node": "node1", "request_id": "1", "running": True, **self.record}
+        record = {**RUNNING, **self.record}
         nodes = {**dict.fromkeys(NODES, "online"), **self.nodes}
         return {
             MEMBERS: NODES,
@@ -196,6 +197,11 @@ EXAMPLES: dict[WarningCode, Example] = {
         record={"failed_target": "node2"}, status={"failures": {"node2": {WEB: 1}}}, documents=PREFERS_NODE2
     ),
     WarningCode.RETURN_DELAYED: Example(status={"failures": {"node2": {"": 1}}}, documents=PREFERS_NODE2),
+    WarningCode.COMPANIONS_APART: Example(
+        status={"services": {WEB: RUNNING, "proc:db": {**RUNNING, "node": "node2"}}},
+        documents=make_rule("resource-affinity", affinity="positive", resources=[WEB, "proc:db"])
+        | make_report("node2", "1"),
+    ),
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),
