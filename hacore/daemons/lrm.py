@@ -38,7 +38,7 @@ from hacore.documents.schema import (
     status_of,
 )
 from hacore.manager.node_checks import check_reports_of
-from hacore.manager.node_lifecycle import has_reported_since_boot, machine_key
+from hacore.manager.node_lifecycle import is_from_this_boot, machine_key
 from hacore.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, heartbeat_key
@@ -277,7 +277,7 @@ class Lrm(Daemon):
 
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
-        if not has_reported_since_boot(self.view.snapshot, self.node):
+        if not is_from_this_boot(self.view.snapshot, lrm_key(self.node), self.node):
             self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
         self.jobs.report_shutdown_stops(self.duties)
         self.jobs.workers.outcomes = ()

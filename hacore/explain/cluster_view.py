@@ -59,7 +59,7 @@ from hacore.manager.dry_run import (
     read_memory,
 )
 from hacore.manager.node_checks import NO_REPORT, read_checks
-from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, has_reported_since_boot
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, is_from_this_boot
 from hacore.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.manager.start_order import describe_waits
 from hacore.protocol.durations import Timing, TimingError
@@ -511,7 +511,7 @@ def has_current_report(snapshot: Snapshot, status: Status, node: str) -> bool:
     return (
         status.nodes.get(node) in HEALTHY_NODE_STATES
         and Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
-        and has_reported_since_boot(snapshot, node)
+        and is_from_this_boot(snapshot, lrm_key(node), node)
     )
 
 

@@ -31,7 +31,7 @@ from hacore.documents.node_reports import (
 )
 from hacore.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import CheckReport, NodeFailure, Status, dump, members_of, status_summary_of
-from hacore.manager.node_lifecycle import machine_key
+from hacore.manager.node_lifecycle import is_from_this_boot
 from hacore.protocol.requests import JSON, Snapshot
 
 NO_REPORT = CheckReport("pending")
@@ -39,7 +39,7 @@ NO_REPORT = CheckReport("pending")
 
 def check_reports_of(snapshot: Snapshot, node: str) -> Mapping[str, CheckReport]:
     """The node's reports by check, unless they are from before its last boot. Raises DocumentError."""
-    is_current = snapshot[CHECKS_REPORT.key(node)].revision >= snapshot[machine_key(node)].revision
+    is_current = is_from_this_boot(snapshot, CHECKS_REPORT.key(node), node)
     return CHECKS_REPORT.read(snapshot, node) if is_current else {}
 
 
@@ -60,7 +60,7 @@ def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[st
     """Return the lacks by service and node, except those that a part or a companion usually provides."""
     failures: dict[str, dict[str, ExpectedFailure]] = {}
     for node in members_of(snapshot):
-        is_current = snapshot[PREREQUISITES_REPORT.key(node)].revision >= snapshot[machine_key(node)].revision
+        is_current = is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node)
         for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
             if not isinstance(lack, Lack):
                 continue

@@ -27,7 +27,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from hacore.documents.schema import dump, lrm_key, lrm_of, members_of, resources_of, settings_of, status_of, update_of
+from hacore.documents.schema import dump, lrm_of, members_of, resources_of, settings_of, status_of, update_of
 from hacore.errors import RefusedError
 from hacore.protocol.durations import (
     REQUIREMENTS,
@@ -287,9 +287,9 @@ def machine_key(node: str) -> str:
     return f"machine/{node}"
 
 
-def has_reported_since_boot(snapshot: Snapshot, node: str) -> bool:
-    """Whether the node's LRM has published its status since the machine has registered."""
-    return snapshot[lrm_key(node)].revision >= snapshot[machine_key(node)].revision
+def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
+    """Whether the document was written since the node's machine has registered."""
+    return snapshot[key].revision >= snapshot[machine_key(node)].revision
 
 
 def refused_key(node: str) -> str:
