@@ -304,7 +304,8 @@ class OperationChecker:
         self.sim.power_off(resource.node, "an operator makes sure that it is off")
         self.operator.configure(sid, None)
         advance(self.sim, self.limit_s)
-        resource.node = next(name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
+        candidates = (name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
+        resource.node = next(candidates, resource.node)  # the node that was switched off may have been the only one
         self.operator.configure(sid, resource)
 
     # -------------------------------------------------------------------------------------------------------- calm
