@@ -215,8 +215,7 @@ class NodeSupervisor:
         for daemon in DAEMONS:
             if not self._needs_daemons or daemon in self.pids or now_s() < self.start_at_s[daemon]:
                 continue
-            may_be_held = self.exit_codes.get(daemon) == 0 and not self.is_shutting_down
-            if may_be_held and lock_holder_pid(self.home / f"{daemon}.hold") is not None:
+            if self._is_held(daemon):
                 self.start_at_s[daemon] = now_s() + HOLD_POLL_INTERVAL_S
             elif not (daemon == "watchdog" and self._activate_spare()):
                 self.pids[daemon], self.started_s[daemon] = self._start(daemon), now_s()
@@ -224,6 +223,13 @@ class NodeSupervisor:
                     self.may_leave_services = False
                     if self.is_shutting_down:
                         self.final_starts += 1
+
+    def _is_held(self, daemon: str) -> bool:
+        """Whether an update keeps the daemon down after its orderly exit."""
+        if self.exit_codes.get(daemon) != 0 or self.is_shutting_down:
+            return False
+        # An update sends the signal before it releases the lock. An LRM that started now would have to restart again.
+        return lock_holder_pid(self.home / f"{daemon}.hold") is not None or signal.SIGUSR2 in signal.sigpending()
 
     def _start_spare(self) -> None:
         """Start a spare multiplexer if there is none, but not while it would slow down the start of a daemon."""

@@ -45,6 +45,20 @@ def test_hold_prevents_restarts_only_after_an_orderly_exit(
     assert set(node.pids) == set(DAEMONS)
 
 
+def test_lrm_stays_down_while_the_signal_of_an_update_is_pending(
+    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node._start_due()
+    end_daemon(node, "lrm", 0, monkeypatch)
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR2})
+    signal.raise_signal(signal.SIGUSR2)
+    try:
+        node._start_due()
+    finally:
+        signal.sigwait({signal.SIGUSR2})
+    assert "lrm" not in node.pids
+
+
 def test_reboot_request_survives_a_later_sigterm(node: NodeSupervisor) -> None:
     node._handle_signal(signal.SIGUSR1)
     node._handle_signal(signal.SIGTERM)
