@@ -101,6 +101,8 @@ InPhase(n, phase) == node[n].phase = phase
 ServicesOn(n) == {s \in Service : record[s].home = n}
 Places(s) == {record[s].home} \cup record[s].target
 HasWork(n) == \E s \in Service : n \in Places(s) /\ record[s].state # "stopped"
+IsDown(r) == r.state \in {"stopped", "recovery"}
+NeedsGuard(n) == \E s \in Service : n \in Places(s) /\ ~IsDown(record[s])
 ServicesInFence(n) == {s \in ServicesOn(n) : record[s].state = "fence"}
 IsMarked(n) == \E s \in Service : record[s].home = n /\ record[s].state = "fence"
 FaultsAllowed == ~stable  \* and also updates, moves and operators' commands
@@ -193,7 +195,7 @@ PublishMode(n, to) ==
 PublishActive(n) ==  \* lrm.active.set_mode_active
   /\ MayPublish(n) /\ ~node[n].release_requested /\ PublishMode(n, "active")
 PublishIdle(n) ==  \* lrm.wait.set_mode_idle
-  /\ InPhase(n, "wait_for_agent_lock") /\ HeldWhenRead(n, ~HasWork(n)) /\ PublishMode(n, "idle")
+  /\ InPhase(n, "wait_for_agent_lock") /\ HeldWhenRead(n, ~NeedsGuard(n)) /\ PublishMode(n, "idle")
 
 (* Workers. A live move begins when the target seems to be guarded. But the target may  *)
 (* have failed since, so a service may arrive on a node without lock and watchdog.      *)
@@ -245,13 +247,13 @@ LoseAnswer(n) ==  \* lrm.active.not_published: the store's answer was lost, so t
   /\ MayFail(n) /\ InPhase(n, "active.working") /\ node[n].release_requested
   /\ SetNode(n, [node[n] EXCEPT !.release_requested = FALSE])
 IsFrozenForExit(r) == r.state = "freeze" /\ r.acked
-IsReleasable(n) == \A s \in Service : n \in Places(s) => record[s].state = "stopped" \/ IsFrozenForExit(record[s])
+IsReleasable(n) == \A s \in Service : n \in Places(s) => IsDown(record[s]) \/ IsFrozenForExit(record[s])
 StartExit(n) ==  \* lrm.active.exit_frozen
   /\ IsGuarded(n) /\ node[n].release_requested /\ node[n].jobs = {} /\ IsReleasable(n)
   /\ SetPhase(n, "active.closing_to_exit")
 StartExitLost(n) ==  \* lrm.lost.quit
   /\ FaultsAllowed /\ n \in Updated /\ InPhase(n, "lost_agent_lock") /\ node[n].jobs = {} /\ IsReleasable(n)
-  /\ node[n].release_requested \/ ~HasWork(n)
+  /\ node[n].release_requested \/ ~NeedsGuard(n)
   /\ SetPhase(n, "lost.closing_to_exit")
 CloseWatchdog(n) ==  \* lrm.active.close_to_exit
   /\ InPhase(n, "active.closing_to_exit")

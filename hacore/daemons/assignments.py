@@ -21,6 +21,7 @@ from hacore.documents.schema import (
 from hacore.manager.admission import apply_admitted
 from hacore.manager.start_order import OrderedStarts, find_dependents
 from hacore.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
+from hacore.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 
 MAX_WORKERS = 4
 """Workers that may run at the same time: this many checks, and this many other jobs."""
@@ -28,11 +29,7 @@ MAX_WAVES = 16
 """With many services, more starts run at the same time, so that all are started in this many waves."""
 MAX_CHECKS = 256
 """Checks that may be spawned in addition. The host lets them wait for their turn, so that they need no rounds."""
-IDLE_STATES = frozenset({"stopped", "freeze", "request_start"})
-"""States in which no service runs that must be guarded."""
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
-_UNFREEZABLE_STATES = frozenset({"error", "migrate", "relocate", "request_start_balance", "fence", "recovery"})
-"""States in which the master does not freeze a service."""
 
 
 @dataclass(frozen=True)
@@ -95,7 +92,7 @@ class NodeDuties:
         )
 
     def has_active_services(self) -> bool:
-        return any(record.state not in IDLE_STATES for _, record in self.records)
+        return any(record.state not in INACTIVE_STATES for _, record in self.records)
 
     def has_frozen_services(self) -> bool:
         return any(record.state == "freeze" for _, record in self.records)
@@ -108,13 +105,13 @@ class NodeDuties:
 
     def is_settled(self) -> bool:
         return all(
-            self._is_record_idle(record) or record.state in _UNFREEZABLE_STATES for _, record in self.local_records
+            self._is_record_idle(record) or record.state in UNFREEZABLE_STATES for _, record in self.local_records
         )
 
     def _is_record_idle(self, record: ServiceRecord) -> bool:
         """Whether the service needs no guarding. A freeze counts only if it answers this LRM's last request."""
         is_acknowledged = record.state != "freeze" or record.generation == self.lrm_status.generation
-        return record.state in IDLE_STATES and is_acknowledged
+        return record.state in INACTIVE_STATES and is_acknowledged
 
     def _is_unclaimed(self, record: ServiceRecord) -> bool:
         """Whether the service is new and no LRM has answered its request: then the master leaves it alone."""

@@ -123,7 +123,8 @@ class LrmWatch:
 
     def is_lrm_awaited(self, snapshot: Snapshot, status: Status) -> bool:
         """Whether services wait for the LRM, and the documents show no reason why it should not take its lock."""
-        if status.disarm or status.nodes.get(self._node) == "fence" or DEFECTS_REPORT.read(snapshot, self._node):
+        is_marked = status.nodes.get(self._node) == "fence"
+        if status.is_disarming() or is_marked or DEFECTS_REPORT.read(snapshot, self._node):
             return False
         records = [record for record in status.services.values() if record.node == self._node]
         if any(record.state in _STATES_WITH_JOB for record in records):

@@ -344,7 +344,7 @@ class Lrm(Daemon):
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
-        protocol.DISARM_REQUESTED: lambda lrm: lrm._disarm_requested(),
+        protocol.DISARM_REQUESTED: lambda lrm: lrm.duties.status.is_disarming(),
         protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals) and not lrm._can_move_services(),
         protocol.POLICY_MIGRATE: lambda lrm: lrm._can_move_services(),
         protocol.MODE_ACTIVE: lambda lrm: lrm.duties.lrm_status.mode == "active",
@@ -405,10 +405,6 @@ class Lrm(Daemon):
 
     def _nothing_guarded(self) -> bool:
         return self.duties.has_nothing_guarded() and not self.jobs.workers.running and not self.jobs.changes.has_news
-
-    def _disarm_requested(self) -> bool:
-        disarm = self.duties.status.disarm
-        return disarm is not None and disarm.state in {"disarming", "disarmed"}
 
     # ----------------------------------------------------------------------------------- what the store checks
 

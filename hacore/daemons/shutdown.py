@@ -144,12 +144,14 @@ class ShutdownStops:
         return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}
 
     def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
-        """Whether each stop has begun, and a stopped service waits for one that is slow or has failed.
+        """Whether each stop has begun, and one that is slow or has failed keeps a service from starting elsewhere.
 
+        That is a stopped service, or the failed one itself if its node may be fenced for it.
         ``excused``: the services whose stop is in progress, and counts only once it has failed.
         """
         is_trying = bool(self.find_untried(duties, excused) - self.failed)
-        is_waiting = not self.stopped.isdisjoint(duties.possibly_running)
+        fencing = {sid for sid in self.failed if duties.resource_or_default(sid).fence_if_stuck}
+        is_waiting = not (self.stopped | fencing).isdisjoint(duties.possibly_running)
         return is_waiting and not (is_trying or self.are_done(duties))
 
     def is_next_untried(self) -> bool:

@@ -377,6 +377,10 @@ class Status(msgspec.Struct, omit_defaults=True):
         """The nodes on which services may be placed."""
         return [node for node, state in self.nodes.items() if state == "online"]
 
+    def is_disarming(self) -> bool:
+        """Whether services are being frozen, or have been frozen, for a disarm."""
+        return self.disarm is not None and self.disarm.state in {"disarming", "disarmed"}
+
     def is_handed_over(self) -> bool:
         """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
         return self.disarm is not None and self.disarm.mode == "ignore"

@@ -453,7 +453,7 @@ class ClusterView:
     @cached_property
     def restart_blockers(self) -> dict[str, str]:
         """By node: a service that cannot be frozen, and may keep its state for ever."""
-        return {it.node: sid for sid, it in self.manager.services.items() if it.state in {"error", "recovery"}}
+        return {it.node: sid for sid, it in self.manager.services.items() if it.state == "error"}
 
     @cached_property
     def rejections(self) -> dict[str, list[Rejection]]:

@@ -628,9 +628,7 @@ def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
         return f"if the LRM does not return, repair {node}, or power it off and {confirm}"
     if not (sid := view.restart_blockers.get(node)):
         return ""
-    if view.services[sid].state == "error":
-        return f"that LRM cannot restart while {_describe_error(view, sid, view.services[sid]).describe()}"
-    return f"that LRM cannot restart while {sid} waits for a node; run `hacore set {sid} --state disabled` meanwhile"
+    return f"that LRM cannot restart while {_describe_error(view, sid, view.services[sid]).describe()}"
 
 
 def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:

@@ -182,6 +182,7 @@ class DecisionCache(DocumentCache):
         draining = frozenset(online).intersection(status.maintenance)
         recent_failures = status.node_failures() - overcome_failures
         static, dynamic, budget = self._read_figures(snapshot, rules)
+        budget = budget.hold_back(status.held_back)
         checks = read_checks(snapshot, rules)
         settings = self.read(snapshot, SETTINGS, settings_of)
         resources = self._read_service_settings(snapshot)

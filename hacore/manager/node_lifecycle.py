@@ -40,8 +40,9 @@ from hacore.protocol.durations import (
 from hacore.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
 from hacore.protocol.requests import Snapshot, Transact
 
-STABLE_STATES = frozenset({"started", "stopped", "request_start"})
-"""States that a service may keep for ever. In ``request_start``, it waits for room."""
+_STATES_AWAITING_NODE = frozenset({"request_start", "recovery"})
+STABLE_STATES = _STATES_AWAITING_NODE | {"started", "stopped"}
+"""States that a service may keep for ever."""
 HEALTHY_NODE_STATES = frozenset({"online", "maintenance"})
 """States of a node whose heartbeat the master sees."""
 
@@ -89,7 +90,7 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
     lrm, old_resources, resources = lrm_of(snapshot, node), resources_of(before), resources_of(snapshot)
     changed = {sid for sid in old_resources if sid in resources and resources[sid].state != old_resources[sid].state}
     for sid, old_record in sorted(old.items()):
-        if old_record.node != node or old_record.state == "request_start":
+        if old_record.node != node or old_record.state in _STATES_AWAITING_NODE:
             continue
         if sid in changed and (sid not in new or new[sid].state in STABLE_STATES):
             continue  # an operator has requested another state meanwhile

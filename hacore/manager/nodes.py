@@ -92,7 +92,7 @@ def next_to_power_off(round_state: RoundState) -> str:
 
 def _overdue_nodes(round_state: RoundState) -> list[str]:
     """The nodes that do not return, and whose unguarded services may still run."""
-    if round_state.is_disarming():
+    if round_state.status.is_disarming():
         return []
     unguarded = {record.node for record in round_state.status.services.values() if record.needs_power_off}
     return sorted(unguarded & round_state.observations.overdue)

@@ -149,7 +149,7 @@ def _update_records(round_state: RoundState) -> None:
 
     Records are created and removed once per round, and not while the cluster is disarmed.
     """
-    if round_state.is_disarming() or round_state.observations.repeated:
+    if round_state.status.is_disarming() or round_state.observations.repeated:
         admit(round_state, ())
         return
     records, table = round_state.status.services, round_state.tables["service"].table
@@ -226,7 +226,7 @@ def _step_service(round_state: RoundState, sid: str) -> bool:
     before = round_state.status.services[sid].state
     if before == UNREADABLE or sid not in round_state.resources or round_state.can_skip(sid):
         return False
-    if before == "freeze" and not round_state.is_managed(sid) and not round_state.is_disarming():
+    if before == "freeze" and not round_state.is_managed(sid) and not round_state.status.is_disarming():
         return False  # a thaw would stop it
     services.step(round_state, sid)
     return round_state.status.services[sid].state != before

@@ -182,7 +182,8 @@ class RoundState:
         return self._placement
 
     def status_for_placement(self) -> Status:
-        return self.status
+        """Return the status as if the nodes whose fencing is requested were already marked."""
+        return replace(self.status, nodes=self.status.nodes | dict.fromkeys(self.fence_commands, "fence"))
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.
@@ -357,10 +358,6 @@ class RoundState:
         """Return a request id that no master has used before. Only one master at a time can write the counter."""
         self.status.last_request_id += 1
         return str(self.status.last_request_id)
-
-    def is_disarming(self) -> bool:
-        """Whether services are being frozen, or have been frozen, for a disarm."""
-        return self.status.disarm is not None and self.status.disarm.state in {"disarming", "disarmed"}
 
     def explain_no_maintenance(self, node: str) -> str:
         """Return why maintenance cannot be requested for the node; "" if it can."""

@@ -187,7 +187,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.NEW_RELEASE_REQUESTED: lambda case: (
         case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
     ),
-    table.DISARMING: lambda case: case.round_state.is_disarming(),
+    table.DISARMING: lambda case: case.round_state.status.is_disarming(),
     SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.status.is_handed_over(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,

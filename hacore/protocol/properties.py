@@ -143,6 +143,11 @@ UPDATE_COMPLETES = PropertyDeclaration(
 FAILED_IS_RECOVERED = PropertyDeclaration(
     "FailedIsRecovered", "While a node is cut off and missed, its guarded services eventually run on another node."
 )
+DEFECTIVE_IS_RECOVERED = PropertyDeclaration(
+    "DefectiveIsRecovered",
+    "While a node reaches the store but reports that it cannot work, its guarded services eventually run on another "
+    "node.",
+)
 STOPPED_IS_RECOVERED = PropertyDeclaration(
     "StoppedIsRecovered",
     "If a node does not return from an orderly reboot, the services that were stopped for it eventually run on another "

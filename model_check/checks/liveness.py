@@ -17,6 +17,7 @@ from model_check.models import build_cluster_model
 from model_check.models.configs import QUICK_CONFIGS
 from model_check.models.fields import Dimensions
 from model_check.models.liveness import (
+    DEFECTIVE_IS_RECOVERED,
     FAILED_IS_RECOVERED,
     FROZEN_IS_THAWED,
     MASTER_EMERGES,
@@ -175,6 +176,12 @@ SLOW_MISSING_ASSUMPTIONS = (
         "The other node's LRM takes no steps, so services that move there do not start.",
         FAILED_IS_RECOVERED,
         "LRM 1",
+    ),
+    MissingAssumption(
+        "mark is ignored",
+        "The LRM of a defective node keeps renewing its lock, so the node is never fenced.",
+        DEFECTIVE_IS_RECOVERED,
+        rows=("lrm.active.fenced", "lrm.active.marked"),
     ),
 )
 """These take longer, or show much the same as others."""

@@ -83,6 +83,8 @@ class ModelConfig:
     """What happens to services when their node is shut down. With ``ANY_POLICY`` it may change at any moment."""
     fault_episodes: bool = False
     """Whether faults hit a node only during fault episodes: see :mod:`model_check.models.fault_episodes`."""
+    defects: bool = False
+    """Whether a node still reaches the store during these episodes."""
     reaches: tuple[str, ...] = ()
     """Names of the :data:`model_check.models.properties.REACHABILITY_PROPERTIES` that must be reached."""
     new_rows: tuple[str, ...] = ()

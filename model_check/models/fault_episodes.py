@@ -10,6 +10,9 @@ happen, and no watchdog reset is ever needless. With ``fault_episodes``, each no
 
 Episodes begin and end at any moment; a single lost answer is a short episode. A CRM dies only while some node has an
 episode. No other CRM can take the lock from a live master, and calls of CRMs are always answered, but CRMs may pause.
+
+With ``defects``, an episode is that of a node which is alive but cannot work: its calls are all answered, so its LRM
+can still renew the lock.
 """
 
 from __future__ import annotations
@@ -48,9 +51,11 @@ class FaultEpisodes:
         """Whether a fault may hit some part of the cluster now."""
         return some(self.dims.node, lambda n: c.fault[n] != "none") if self.config.fault_episodes else TRUE
 
-    def store_reachable(self, c: Context, n: Expr) -> Expr:
-        """Whether the store may answer this node."""
-        return (c.fault[n] == "none") if self.config.fault_episodes else TRUE
+    def lrm_call_conditions(self, c: Context, n: Expr) -> tuple[Expr, Expr]:
+        """Return when the calls of this node's LRM may be answered, and when they may fail."""
+        if self.config.defects:
+            return TRUE, FALSE
+        return (c.fault[n] == "none") if self.config.fault_episodes else TRUE, self.fault_possible(c, n)
 
     def presumed_lost(self, c: Context, n: Expr) -> ThreeValued:
         """Whether a master presumes the node lost. Where faults are possible, it may be wrong."""

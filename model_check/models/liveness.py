@@ -297,6 +297,15 @@ FAILOVER_CONFIG = fault_episode_config(
     "time_passes suspect crash",
     nodes=2,
 )
+DEFECT_CONFIG = replace(
+    fault_episode_config(
+        "defect",
+        "Two nodes; the first has defects, during which its workers and its LRM may hang for ever.",
+        "time_passes suspect",
+        nodes=2,
+    ),
+    defects=True,
+)
 REBOOT_CONFIG = replace(
     fault_episode_config(
         "reboot",
@@ -341,6 +350,9 @@ FAILED_IS_RECOVERED = LivenessProperty(
     is_recovered,
     (TIME_PASSES, WATCHDOG_RESETS, *lrm_assumptions(1), *crm_assumptions(0)),
 )
+DEFECTIVE_IS_RECOVERED = LivenessProperty(
+    *properties.DEFECTIVE_IS_RECOVERED, DEFECT_CONFIG, has_lost_service, is_recovered, FAILED_IS_RECOVERED.assumptions
+)
 STOPPED_IS_RECOVERED = LivenessProperty(
     *properties.STOPPED_IS_RECOVERED,
     REBOOT_CONFIG,
@@ -382,6 +394,7 @@ DEFAULT_PROPERTIES = (
     MASTER_EMERGES,
     UPDATE_COMPLETES,
     FAILED_IS_RECOVERED,
+    DEFECTIVE_IS_RECOVERED,
     DISARM_COMPLETES,
     ARMED_IS_THAWED,
 )

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from hacore.protocol.table import Action, Fact
 from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.protocol.tables import lrm_table as protocol
+from hacore.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 from model_check.language.model import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, any_of, every, is_ahead, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
@@ -24,8 +25,6 @@ from model_check.models.rows import (
     unknown_if,
 )
 
-INACTIVE_STATES = ("stopped", "freeze", "request_start")
-UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
 JOB_KIND_BY_STATE = {
     "new": "guard",
     "started": "start",
@@ -61,9 +60,8 @@ def involves_node(c: Context, n: Expr, s: Expr) -> Expr:
 
 def needs_no_guard(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the service may run unguarded. A freeze counts if it answers this LRM's last request for release."""
-    return c.state[s].isin("stopped", "request_start") | (
-        (c.state[s] == "freeze") & (c.acknowledged[s] == c.generation[n])
-    )
+    is_acknowledged = (c.state[s] != "freeze") | (c.acknowledged[s] == c.generation[n])
+    return c.state[s].isin(*INACTIVE_STATES) & is_acknowledged
 
 
 def nothing_to_guard(c: Context, n: Expr, s: Expr) -> Expr:
@@ -125,7 +123,7 @@ class LrmSemantics:
                 protocol.NO_FENCE_MARK: lambda c, n: ~self.marked(c, n),
                 protocol.STATUS_UNCHANGED: lambda c, n: TRUE,
             },
-            call_conditions=lambda c, n: (self.episodes.store_reachable(c, n), self.episodes.fault_possible(c, n)),
+            call_conditions=self.episodes.lrm_call_conditions,
             on_round_end=self.episodes.on_round_end,
             answer_resets={
                 GRANTED: _forget_call,

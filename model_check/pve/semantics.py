@@ -7,12 +7,13 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.lab.pve import substitution
+from hacore.lab.pve.substitution import UNCOUNTED_STATES
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.tables import lrm_table
 from hacore.protocol.tables.service_table import NEW_REQUEST_ID
 from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
-from model_check.models.lrm import INACTIVE_STATES, LrmSemantics, involves_node
+from model_check.models.lrm import LrmSemantics, involves_node
 from model_check.models.master_plans import MasterPlans
 from model_check.models.rows import UNKNOWN, Choice, Truth, unknown_if
 
@@ -31,7 +32,7 @@ class PveLrmSemantics(LrmSemantics):
         own = super().facts()
         return own | {
             substitution.RECORDS_ACTIVE: lambda c, n: some(
-                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES, "error")
+                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*UNCOUNTED_STATES)
             ),
             substitution.DISARM_WANTED: lambda c, n: c.disarm != "armed",
             substitution.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],

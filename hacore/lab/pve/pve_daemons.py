@@ -12,7 +12,6 @@ from typing import Any, ClassVar, cast
 
 import msgspec
 
-from hacore.daemons.assignments import IDLE_STATES
 from hacore.daemons.base import Evaluators, performs
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
@@ -159,7 +158,7 @@ def _is_just_fenced(case: ServiceStep) -> bool:
 
 
 def _is_ignoring(case: ServiceStep) -> bool:
-    return case.round_state.status.is_handed_over() and case.round_state.is_disarming()
+    return case.round_state.status.is_handed_over() and case.round_state.status.is_disarming()
 
 
 def _keep_command(case: ServiceStep) -> None:
@@ -196,7 +195,7 @@ _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
     substitution.PREFERRED_NODE_FOUND: lambda case: case.find_node(choose_pve_node) != "",
     substitution.JUST_FENCED: _is_just_fenced,
     substitution.DEFERRED: lambda case: (
-        case.round_state.status.disarm is not None and not case.round_state.is_disarming()
+        case.round_state.status.disarm is not None and not case.round_state.status.is_disarming()
     ),
     substitution.IGNORING: _is_ignoring,
 }
@@ -287,7 +286,7 @@ class PveLrm(Lrm):
         substitution.ANY_JOB_READY: lambda lrm: bool(lrm.jobs.backlog.waiting),
         substitution.STOP_UNTRIED: lambda lrm: lrm.jobs.stops.is_next_untried(),
         substitution.RECORDS_ACTIVE: lambda lrm: any(
-            (record.state not in IDLE_STATES | {"error"} for _, record in lrm.duties.records)
+            record.state not in substitution.UNCOUNTED_STATES for _, record in lrm.duties.records
         ),
         substitution.DISARM_WANTED: lambda lrm: lrm.duties.status.disarm is not None,
     }

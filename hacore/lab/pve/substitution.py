@@ -10,6 +10,8 @@ from typing import TypeAlias
 from hacore.protocol.table import Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, State, Table, TableError
 from hacore.protocol.tables.lrm_table import EXIT_REQUESTED
 
+UNCOUNTED_STATES = ("stopped", "freeze", "request_start", "error")
+"""The states in which Proxmox VE HA does not count a service as active."""
 RECORDS_ACTIVE = Fact(
     "RECORDS_ACTIVE",
     FactSource.LOCAL,

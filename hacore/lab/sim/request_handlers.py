@@ -108,7 +108,7 @@ ANSWER_LATER = (True, None)
 """A handler's result if a later event will deliver the answer."""
 
 
-def _must_hang(node: Node, request: Request[Any]) -> bool:
+def _must_hang(node: Node, request: Request[Any] | None) -> bool:
     """Whether a worker gets no answer for now. Probes need no disk, but starts and stops are recorded there."""
     if isinstance(request, Probe):
         return request.sid in node.hanging
@@ -207,8 +207,9 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> tuple[bool, Any]:
         ended, process.outcomes = tuple(process.outcomes), []
-        if hanging := process.node.hanging:
-            noticed = hanging & {STATE_DISK, *(worker.machine.job.sid for worker in process.node.workers)}
+        if (node := process.node).hanging:
+            noticed = {worker.machine.job.sid for worker in node.workers if _must_hang(node, worker.request)}
+            noticed |= node.hanging & {STATE_DISK}
             ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
         return False, ended
 

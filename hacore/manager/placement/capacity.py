@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import dist, fsum, inf, sqrt
 from typing import NamedTuple, TypeAlias
 
@@ -236,6 +236,11 @@ class Budget:
     wanted: frozenset[str] = frozenset()
     """Those of them whose requested state is started. Only they need room."""
     ranks: Mapping[str, Rank] = field(default_factory=dict)
+    held_back: frozenset[str] = frozenset()
+    """The services that stay stopped until a change of their configuration is admitted. No room is kept for them."""
+
+    def hold_back(self, sids: Iterable[str]) -> Budget:
+        return replace(self, held_back=frozenset(sids))
 
     def rank(self, sid: str) -> Rank:
         return self.ranks.get(sid) or Rank()
@@ -301,7 +306,8 @@ class Room:
         self.used.update(dict.fromkeys(new, self.budget.memory[sid]))
         is_placed = record is None or record.state in _STATES_WITHOUT_RECOVERY or not self._online.isdisjoint(new)
         awaits_own_node = record is not None and record.state == "new" and record.node not in self._online
-        if record and sid in self.budget.wanted and not (is_placed or awaits_own_node):
+        awaits_admission = record is not None and record.state == "stopped" and sid in self.budget.held_back
+        if record and sid in self.budget.wanted and not (is_placed or awaits_own_node or awaits_admission):
             waiting[sid] = "" if record.state == "recovery" else record.node
         return (old, waited_on) != (new, waiting.get(sid))
 

@@ -56,6 +56,11 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
     same holds if the node's disk or a job hangs.
 """
 
+INACTIVE_STATES = ("stopped", "freeze", "request_start", "recovery")
+"""The states of a service in which nothing runs that must be guarded."""
+UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
+"""The states of a service in which the master does not freeze it."""
+
 # ---------------------------------------------------------------------------------------------------------- facts
 FENCE_REQUESTED = Fact(
     "FENCE_REQUESTED", FactSource.READ, "A service of this node is in state fence, or the master has marked this node."
@@ -63,15 +68,15 @@ FENCE_REQUESTED = Fact(
 ACTIVE_SERVICES = Fact(
     "ACTIVE_SERVICES",
     FactSource.READ,
-    "A record whose node or target is this node is in a state other than stopped, freeze and request_start (a service "
-    "in error may still run, so it is guarded too).",
+    "A record whose node or target is this node is in a state other than stopped, freeze, request_start and recovery "
+    "(a service in error may still run, so it is guarded too).",
 )
 FROZEN_SERVICES = Fact("FROZEN_SERVICES", FactSource.READ, "A record of this node is in state freeze.")
 RELEASABLE = Fact(
     "RELEASABLE",
     FactSource.READ,
-    "Every record whose node or target is this node is stopped, waits in request_start, or is frozen with the "
-    "generation that this LRM has published.",
+    "Every record whose node or target is this node is stopped, waits in request_start or recovery, or is frozen "
+    "with the generation that this LRM has published.",
 )
 NOTHING_GUARDED = Fact(
     "NOTHING_GUARDED",

@@ -4,8 +4,9 @@ from functools import partial
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
-from hacore.documents.schema import ADMITTED, RESOURCES, Resource
+from hacore.documents.schema import ADMITTED, RESOURCES, STATIC_STATS, Resource
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.manager import admission
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
@@ -56,6 +57,20 @@ def test_added_service_waits_while_the_incumbent_is_recovered(node: str) -> None
     cluster.operator.configure(OWNER, None)
     cluster.wait_for({OTHER: "sda"})
     assert "held_back" not in cluster.operator.status
+
+
+def test_no_room_is_kept_for_a_stopped_service_that_is_held_back() -> None:
+    cluster = DiskCluster()
+    cluster.write(OTHER, "sdb")
+    cluster.operator.request(OTHER, "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    sizes = {"n1": 1, "n2": 2**30, "n3": 1}
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node]} for node in sizes}})
+    cluster.write(OTHER, "sda")
+    cluster.operator.configure(OTHER, replace(cluster.operator.resources[OTHER], memory="800M", priority=5))
+    cluster.operator.request(OTHER, "started")
+    cluster.operator.configure("ct:low", Resource("n2", memory="800M"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:low"))
 
 
 def test_changed_service_is_recovered_with_its_admitted_configuration() -> None:

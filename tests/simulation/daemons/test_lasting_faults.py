@@ -431,7 +431,7 @@ def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str
     cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere("vm:1", "n2"))
 
 
-def test_warning_names_the_recovery_that_keeps_a_restarting_lrm_from_thawing() -> None:
+def test_service_that_waits_for_a_node_keeps_no_lrm_from_restarting() -> None:
     cluster = CheckedCluster()
     cluster.give("enable-node-maintenance n3")
     cluster.set_rules(pin=NodeAffinity([DB], {"n3": 1}, strict=True), home=NodeAffinity([APP], {"n2": 1}))
@@ -440,8 +440,47 @@ def test_warning_names_the_recovery_that_keeps_a_restarting_lrm_from_thawing() -
     cluster.sim.reload(cluster.sim.nodes["n2"])
     cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "freeze")
     cluster.sim.services.crash("n2", APP, APP)
-    cluster.checker.check_availability()
-    assert cluster.operator.is_running(APP)
+    cluster.wait_until(30, lambda: cluster.operator.is_running(APP))
+    assert cluster.operator.service_state(DB) == "recovery"
+
+
+def test_new_service_does_not_delay_a_reboot() -> None:
+    cluster = CheckedCluster()
+    cluster.sim.shut_down("n1", "reboot")
+    cluster.operator.configure("ct:new", Resource("n1"))
+    cluster.wait_until(30, lambda: cluster.sim.nodes["n1"].boot_number == 2)
+    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, "ct:new"))
+
+
+def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(pin=NodeAffinity([OTHER], {"n3": 1}, strict=True))
+    cluster.sim.power_off("n3", "power")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(OTHER) == "recovery")
+    cluster.give("disarm-ha freeze")
+    cluster.sim.nodes["n1"].can_start_lrm = False
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.boot("n1")
+    cluster.settle()
+    assert cluster.is_running_elsewhere(APP, "n1")
+
+
+def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
+    cluster.operator.give_command("fence n2")
+    cluster.assert_never(5, lambda: not cluster.operator.is_running(APP))
+
+
+@pytest.mark.parametrize("how", ["shutdown", "reboot"])
+@pytest.mark.parametrize("fence_if_stuck", [True, False])
+def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, fence_if_stuck: bool) -> None:
+    cluster = CheckedCluster()
+    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster.sim.services.stuck.add(APP)
+    cluster.sim.shut_down("n1", how)
+    cluster.sim.run(30)
+    assert count_resets(cluster) == int(fence_if_stuck)
 
 
 def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> None:
@@ -566,3 +605,10 @@ def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) 
 )
 def test_run_with_all_kinds_of_faults_passes(seed: int) -> None:
     FaultRun(seed, fault_kinds=(ALL_KINDS,)).run()
+
+
+def test_service_whose_restart_waits_for_the_disk_is_not_shown_as_running() -> None:
+    cluster = hang(STATE_DISK, "n1", limit_s=0)
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.settle()
+    assert not cluster.checker.read_view().services[APP].running

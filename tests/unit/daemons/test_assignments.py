@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.assignments import IDLE_STATES, NodeDuties, needs_monitoring
+from hacore.daemons.assignments import NodeDuties, needs_monitoring
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.protocol.requests import Job
+from hacore.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.protocol.tables.service_table import SERVICE
 
 STATES = [state.name for state in SERVICE.states]
@@ -37,7 +38,7 @@ def record_on(node: str, state: str, **more: Any) -> ServiceRecord:
 
 @pytest.mark.parametrize("state", STATES)
 def test_services_that_may_run_here_are_active(state: str) -> None:
-    active = state not in {"stopped", "freeze", "request_start"}
+    active = state not in {"stopped", "freeze", "request_start", "recovery"}
     assert node_duties(record_on("n1", state)).has_active_services() is active
     assert node_duties(record_on("n2", state, target="n1")).has_active_services() is active
     assert node_duties(record_on("n2", state, target="n3")).has_active_services() is False
@@ -46,7 +47,7 @@ def test_services_that_may_run_here_are_active(state: str) -> None:
 @pytest.mark.parametrize("state", STATES)
 def test_node_is_idle_when_no_service_needs_guarding(state: str) -> None:
     own = LrmStatus("restart", 4)
-    assert node_duties(record_on("n1", state, generation=4), lrm_status=own).is_idle() is (state in IDLE_STATES)
+    assert node_duties(record_on("n1", state, generation=4), lrm_status=own).is_idle() is (state in INACTIVE_STATES)
     assert node_duties(record_on("n2", state, generation=4), lrm_status=own).is_idle() is True
 
 
@@ -60,9 +61,9 @@ def test_only_a_freeze_of_the_same_generation_counts(generation: int, is_idle: b
 def test_idle_and_unclaimed_services_need_no_guarding(state: str) -> None:
     own = LrmStatus("disarm", 4)
     record = record_on("n1", state, generation=4)
-    assert node_duties(record, lrm_status=own).has_nothing_guarded() is (state in IDLE_STATES or state == "new")
+    assert node_duties(record, lrm_status=own).has_nothing_guarded() is (state in INACTIVE_STATES or state == "new")
     answered = LrmStatus("disarm", 4, results={record.request_id: "success"})
-    assert node_duties(record, lrm_status=answered).has_nothing_guarded() is (state in IDLE_STATES)
+    assert node_duties(record, lrm_status=answered).has_nothing_guarded() is (state in INACTIVE_STATES)
     assert node_duties(record_on("n2", state), lrm_status=own).has_nothing_guarded() is True
 
 

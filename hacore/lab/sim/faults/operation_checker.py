@@ -260,7 +260,7 @@ class OperationChecker:
         rules, name = WrittenRules(view.snapshot), node.name
         companions = rules.find_companions(sid)
         replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
-        has_data = all(name in (read_current(view.snapshot, replica) or ()) for replica in replicas)
+        has_data = self._can_bring_data(view, sid, name) and all(self._has_replica(view, name, it) for it in replicas)
         is_allowed = rules.allows(sid, name) and name not in view.manager.maintenance
         passes_checks = all(self._passes(name, check) for check in rules.select(NodeCheck, companions))
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
@@ -268,6 +268,17 @@ class OperationChecker:
         has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
         has_images = self.sim.services.missing_images.isdisjoint(product([name], wanted))
         return self._is_healthy(node) and has_data and has_images and is_allowed and passes_checks and has_place
+
+    def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
+        """Whether the service needs no local data that a fault keeps on another node."""
+        services = self.sim.services
+        return node == view.services[sid].node or sid not in services.with_local_data & services.stuck
+
+    def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
+        """Whether the node's replica is recorded as current, and has not been lost with its disk since."""
+        is_recorded = node in (read_current(view.snapshot, name) or ())
+        mirror = self.sim.replicas.mirrors.get(name)
+        return is_recorded and (mirror is None or mirror.replicas[node].is_up_to_date)
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
