@@ -204,6 +204,8 @@ class TimingChange:
             return f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore update --help"
         if self._frozen and self._status.disarm is None and not update_of(self._snapshot).node:
             return "" if node in self._frozen else f"{min(self._frozen)} has not resumed its services yet"
+        if self._status.shutdown:  # a restart would freeze the services that must stop
+            return "the cluster is shut down"
         return refusal_reason(self._snapshot, node)
 
     def describe(self) -> str:

@@ -110,6 +110,22 @@ def test_obstacles_are_named() -> None:
         assert text in cluster.change.describe()
 
 
+def test_change_pauses_while_the_cluster_is_shut_down() -> None:
+    """A restart would freeze the services that the shutdown must stop."""
+    cluster = Cluster(Timing(), SLOW)
+    cluster.status.shutdown = True
+    assert cluster.restart_due_nodes() == []
+    assert "the cluster is shut down" in cluster.change.describe()
+    cluster.status.shutdown = False
+    assert cluster.restart_due_nodes() == ["n1"]
+
+
+def test_service_that_waits_for_room_delays_nothing() -> None:
+    cluster = Cluster(Timing(), SLOW)
+    cluster.status.services["proc:n1"] = ServiceRecord("request_start", "n1", "2")
+    assert cluster.restart_due_nodes() == ["n1"]
+
+
 def test_update_is_not_interrupted_in_a_cluster_without_services() -> None:
     cluster = Cluster(Timing(), SLOW)
     cluster.status.services.clear()
