@@ -119,7 +119,8 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
     except StoreError as problem:
         fix = (
-            "make sure that a majority of its members is running; docs/etcd.md and docs/proxmox.md explain the message"
+            "make sure that a majority of its members is running; if so, check the network from this machine, "
+            "including its MTU; docs/etcd.md and docs/proxmox.md explain the message"
         )
         yield fail(Code.STORE_UNAVAILABLE, str(problem), fix)
         yield from _check_peers(directory, None)

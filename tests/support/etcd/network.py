@@ -82,6 +82,11 @@ class Network:
         """Drop the TCP segments to ``receiver`` that are longer than a SYN: connections open, but deliver nothing."""
         self._filter(receiver, ["ip protocol tcp ip length > 60 drop"])
 
+    def drop_large_answers(self, sender: int) -> None:
+        """Drop the large packets from ``sender`` to this process, as a link with too small an MTU does."""
+        rule = f"ip daddr {self.outside} meta length > 1400 drop"
+        self._nft(sender, f"table ip parted {{\nchain out {{\ntype filter hook output priority 0;\n{rule}\n}}\n}}\n")
+
     def lose_packets(self, percent: int) -> None:
         """Drop that share of the packets between the namespaces, at random."""
         for receiver in range(len(self.names)):
@@ -125,8 +130,9 @@ class Network:
         if self._switch:
             _ip(*(f"link set {cable} up" for cable in self._cables), namespace=self._switch)
         self._end_delay()
+        script = "".join(f"table {family} parted {{}}\ndelete table {family} parted\n" for family in ("netdev", "ip"))
         for number in range(len(self.names)):
-            self._nft(number, "table netdev parted {}\ndelete table netdev parted\n")
+            self._nft(number, script)
 
     def close(self) -> None:
         """Remove the network."""

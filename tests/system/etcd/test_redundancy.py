@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from hacore.api.doctor import check_store
+from hacore.api.store_checks import check_endpoints
 from hacore.cli import main
 from hacore.config.credentials import LIFETIME, CertificateAuthority
 from hacore.config.machine import CONFIG_NAME, open_store
@@ -60,6 +62,24 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
     assert "quorum" not in run(tmp_path, "plan node-down other").output
     assert "etcd needs beta" in run(tmp_path, "node-maintenance enable beta").stderr
     assert "etcd needs beta" in run(tmp_path, "update beta -- true").stderr
+
+
+@needs_namespaces
+def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdCluster, tmp_path: Path) -> None:
+    settings = f'engine = "etcd"\nendpoints = {json.dumps(cluster.urls[:1])}\nprefix = "/mtu/"'
+    (tmp_path / CONFIG_NAME).write_text(f"{RISKS}\n[store]\n{settings}")
+    assert run(tmp_path, "create --node m0").exit_code == 0
+    for number in (1, 2):
+        cluster.net.drop_large_answers(number)
+    warnings = list_warnings(tmp_path)
+    for member in ("m1", "m2"):
+        text = warnings["etcd_member_down", member]
+        assert ("from this machine" in text, "MTU" in text, "quorum" in text) == (True, True, False)
+    assert ["MTU" in finding.fix for finding in check_endpoints(tmp_path)] == [True, True]
+
+    assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000}").exit_code == 0
+    cluster.net.drop_large_answers(0)
+    assert "MTU" in next(check_store(tmp_path, "m0")).fix
 
 
 @pytest.mark.parametrize(("expiring", "subject"), [("member", "only"), ("client", "{}/client.pem")])
