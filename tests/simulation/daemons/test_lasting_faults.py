@@ -11,7 +11,7 @@ from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
-from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump
 from hacore.explain.cluster_view import list_state_samples
 from hacore.explain.conditions import WarningCode, find_conditions
 from hacore.lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
@@ -19,6 +19,7 @@ from hacore.lab.sim.faults.operation_checker import OperationChecker
 from hacore.lab.sim.skip_idle import advance
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
 from hacore.protocol.requests import STATE_DISK
 from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
 from hacore.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
@@ -148,6 +149,13 @@ def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: 
         cluster.sim.nodes[name].hanging.clear()
         cluster.assert_never(3, lambda: not cluster.operator.is_running(*SIDS))
     assert cluster.list_warnings("n1") == []
+
+
+def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
+    cluster = hang(APP, "n1")
+    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.settle()
+    assert (cluster.is_running_elsewhere(APP, "n1"), count_resets(cluster)) == (True, 1)
 
 
 def test_hang_does_not_count_while_the_store_hangs_too() -> None:
@@ -295,6 +303,17 @@ def test_node_that_is_off_in_maintenance_is_offline_and_keeps_its_stopped_servic
     cluster.give("disable-node-maintenance n3")
     assert cluster.list_warnings("n3") == [WarningCode.NODE_OFFLINE]
     assert "refusals" not in cluster.operator.status
+
+
+def test_node_that_is_off_in_maintenance_delays_no_change_of_a_service_or_of_the_timing() -> None:
+    cluster = CheckedCluster("disk:1")
+    cluster.give("enable-node-maintenance n3")
+    cluster.sim.power_off("n3", "power")
+    config = {"device": "other"}
+    cluster.operator.configure("disk:1", Resource("n1", config=config, version=1))
+    cluster.sim.change_timing(Timing(round_s=2.5))
+    cluster.wait_until(2 * LIMIT_S, lambda: cluster.sim.list_outdated_timings() == ["n3"])
+    assert admitted_of(cluster.checker.read_view().snapshot)["disk:1"].config == config
 
 
 def reboot_in_maintenance(cluster: CheckedCluster) -> None:
