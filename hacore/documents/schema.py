@@ -404,7 +404,7 @@ class LrmStatus(msgspec.Struct):
     problems: dict[str, Problem] = {}
     """By service that does not run or cannot be monitored: the last operation that failed on this node."""
     busy: dict[str, Busy] = {}
-    """By service: the lock of an operation outside hacore. No decision depends on it."""
+    """By service: the lock of an operation outside hacore. It only delays moves, so safety does not depend on it."""
     cleared: dict[str, list[str]] = {}
     """By service: the starts, by request id, for which it was found running. See hacore.manager.start_order."""
     holders: dict[str, str] = {}

@@ -670,7 +670,8 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
     elif busy and is_request_open:
         problem = f"{left_alone} until its {busy.operation} has ended"
-        remedy = "if dpkg hangs there, answer its question or end it" if busy.is_upgrade else ""
+        reset = f"`hacore fencing off {service.node}` resets that node, and recovers its services"
+        remedy = f"if dpkg asks a question there, answer it; if it hangs, {reset}" if busy.is_upgrade else ""
         yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
     elif failure:
         remedies = failure.outlook, f"its output is in `hacore logs {sid}`"

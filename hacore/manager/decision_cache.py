@@ -39,9 +39,10 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer, collect_facts, get_facts_basis
 from hacore.manager.node_checks import read_checks
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.manager.placement.capacity import NO_BUDGET, Budget, Load, make_budget
 from hacore.manager.placement.filters import Placement
-from hacore.protocol.requests import ServiceFacts, Snapshot
+from hacore.protocol.requests import Busy, ServiceFacts, Snapshot
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,8 +188,9 @@ class DecisionCache(DocumentCache):
         settings = self.read(snapshot, SETTINGS, settings_of)
         resources = self._read_service_settings(snapshot)
         usage = dynamic if settings.scheduler == "dynamic" else None
+        busy = self._find_busy(snapshot, status)
         # Whole documents are compared, so that a filter may use any setting.
-        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online, draining)
+        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online, draining, busy)
         cached_basis, placement = self._placement
         if basis == cached_basis:
             placement.update(status.services)
@@ -203,10 +205,21 @@ class DecisionCache(DocumentCache):
             budget=budget,
             checks=checks,
             draining=draining,
+            busy=busy,
             version=placement.version + 1,
         )
         self._placement = basis, placement
         return placement
+
+    def _find_busy(self, snapshot: Snapshot, status: Status) -> dict[str, Busy]:
+        """Return the locks that nodes in operation report for their own services."""
+        nodes = [node for node in members_of(snapshot) if status.nodes.get(node) in HEALTHY_NODE_STATES]
+        return {
+            sid: busy
+            for node in nodes
+            for sid, busy in self.lrm(snapshot, node).busy.items()
+            if sid in status.services and status.services[sid].node == node
+        }
 
     def _read_service_settings(self, snapshot: Snapshot) -> dict[str, Resource]:
         """Return the resources, as the same object for as long as only their nodes change, which each move does."""

@@ -30,7 +30,7 @@ from hacore.documents.node_reports import (
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError
-from hacore.drivers.services.local_host import open_service
+from hacore.drivers.services.local_host import LocalHost, open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.watchdogs import watchdog_info
 from hacore.drivers.watchdogs.watchdog_device import HARDWARE_MARK, is_hardware_missing
@@ -40,8 +40,8 @@ from hacore.linux.file_access import open_private
 from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
 from hacore.linux.tasks import BackgroundTask
 from hacore.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError
-from hacore.operations.service import Service
-from hacore.protocol.requests import Committed, Problem
+from hacore.operations.service import Service, is_upgrading
+from hacore.protocol.requests import Committed, Job, Problem
 
 T = TypeVar("T")
 
@@ -253,6 +253,8 @@ def _add(readings: Iterable[Reading]) -> Reading:
 MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
 PAUSE_FACTOR = 200
 """A pause is this many times as long as the check before it, because an engine takes long to answer."""
+UPGRADE_PAUSE_S = 5.0
+"""The pause between two searches for a package upgrade. They are cheap unless one is in progress."""
 
 
 def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, Lack | str]:
@@ -281,20 +283,30 @@ def _find_lack(service: Service) -> Lack | None:
     return min(lacks, key=lambda lack: (lack.has_earlier_parts, not lack.is_per_node), default=None)
 
 
+def _find_upgrades(host: LocalHost, configs: Mapping[str, Config]) -> dict[str, Lack]:
+    """Return a lack for each service whose start would wait for the package manager."""
+    activity = host.observe_packages(next(iter(configs))) if configs else None
+    if not (activity and activity.unfinished):
+        return {}
+    waiting = (sid for sid, config in configs.items() if is_upgrading(host, Job("", sid, "started", config)))
+    return {sid: Lack(f"{sid}: its package is being upgraded there", is_per_node=True) for sid in waiting}
+
+
 class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
     """Checks the prerequisites of all services: regularly, and when a configuration changes.
 
-    In between, it checks only the services that lack something, because moves wait for that.
+    In between, it checks only the services that lack something, because moves wait for that. Package upgrades are
+    short, so each collection searches for them.
     """
 
     report = PREREQUISITES_REPORT
 
     def __init__(self, home: Path) -> None:
         self._home = home
-        self.interval_s = MIN_PAUSE_S
+        self.interval_s = UPGRADE_PAUSE_S
         self._configs: dict[str, Config] = {}
         self._missing: dict[str, Lack | str] = {}
-        self._all_due_s = 0.0
+        self._all_due_s = self._missing_due_s = 0.0
 
     def is_needed(self, duties: NodeDuties, _published: dict[str, Lack | str] | None) -> bool:
         return bool(duties.resources)
@@ -304,15 +316,22 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
 
     def collect(self, duties: NodeDuties) -> dict[str, Lack | str]:
         began_s, configs = now_s(), _list_configs(duties)
+        if began_s >= min(self._all_due_s, self._missing_due_s) or configs != self._configs:
+            self._check(duties.node, configs)
+        upgrades = _find_upgrades(LocalHost(self._home, duties.node), configs)
+        self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
+        return {**self._missing, **upgrades}
+
+    def _check(self, node: str, configs: dict[str, Config]) -> None:
+        began_s = now_s()
         checks_all = began_s >= self._all_due_s or configs != self._configs
         due = configs if checks_all else {sid: configs[sid] for sid in self._missing}
-        self._configs, self._missing = configs, find_missing(self._home, duties.node, due)
+        self._configs, self._missing = configs, find_missing(self._home, node, due)
         took_s = now_s() - began_s
         pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
         if checks_all:
             self._all_due_s, pause_s = now_s() + pause_s, MIN_PAUSE_S
-        self.interval_s = min(took_s + pause_s, self._all_due_s - began_s)
-        return self._missing
+        self._missing_due_s = now_s() + pause_s
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:

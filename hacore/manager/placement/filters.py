@@ -19,6 +19,7 @@ from hacore.documents.rules import CompiledRules
 from hacore.documents.schema import UNREADABLE, NodeFailure, Resource, ServiceRecord, Settings
 from hacore.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
+from hacore.protocol.requests import Busy
 
 
 class NodeFilter(ABC):
@@ -191,6 +192,20 @@ class _StartOrderFilter(NodeFilter):
         return next(filter(None, map(placement.explain_blocked_start, running)), "")
 
 
+class _UpgradeFilter(NodeFilter):
+    """Keeps companions on their node while one of them could not follow, because its package is being upgraded."""
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        companions = placement.rules.companions(sid)
+        for held in sorted(placement.busy.keys() & companions):
+            if len(companions) > 1 and placement.busy[held].is_upgrade and node not in placement.nodes_of(held):
+                return f"{held} and its companions wait for the end of its package upgrade"
+        return ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.busy else nodes
+
+
 STRICT_RULE = _StrictRuleFilter()
 REPLICA = _ReplicaFilter()
 NODE_CHECK = _NodeCheckFilter()
@@ -211,7 +226,8 @@ FILTERS: tuple[NodeFilter, ...] = (
 START_ORDER = _StartOrderFilter()
 CERTAIN_LACK = _LackFilter(needs_certainty=True)
 LIKELY_LACK = _LackFilter(needs_certainty=False)
-MOVE_FILTERS: tuple[NodeFilter, ...] = (LIKELY_LACK, START_ORDER)
+UPGRADE = _UpgradeFilter()
+MOVE_FILTERS: tuple[NodeFilter, ...] = (LIKELY_LACK, UPGRADE, START_ORDER)
 """The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
 
 
@@ -279,6 +295,7 @@ class Placement:
         budget: Budget = NO_BUDGET,
         checks: CheckReports = NO_CHECKS,
         draining: frozenset[str] = frozenset(),
+        busy: Mapping[str, Busy] | None = None,
         version: int = 0,
     ) -> None:
         self.rules = rules
@@ -289,6 +306,8 @@ class Placement:
         self.checks = checks
         self.draining = draining
         """The online nodes whose maintenance is requested."""
+        self.busy = busy or {}
+        """By service: the operation outside hacore that holds it on its node."""
         self.recent_failures = recent_failures
         self.version = self._first_version = version
         """Changes whenever any service occupies other nodes than before."""
@@ -470,8 +489,13 @@ class Placement:
         return all(map(self.is_running, needed))
 
     def is_running(self, sid: str) -> bool:
-        """Whether the service is recorded as running, and should go on running."""
+        """Whether the service is recorded as running, is not paused, and should go on running."""
+        if self._is_paused(sid):
+            return False
         return sid in self._records and self._records[sid].running and self.resource(sid).state == "started"
+
+    def _is_paused(self, sid: str) -> bool:
+        return sid in self.busy and self.busy[sid].is_paused
 
     def explain_blocked_start(self, sid: str) -> str:
         """Return which service a start would wait for, if that one is not merely starting or moving; else ""."""
@@ -482,7 +506,7 @@ class Placement:
                     continue
                 record = self._records.get(earlier)
                 is_coming = record and record.state in _STATES_BEFORE_RUNNING and not record.failed_cycles
-                if not is_coming or self.resource(earlier).state != "started":
+                if not is_coming or self._is_paused(earlier) or self.resource(earlier).state != "started":
                     return f"{sid} starts only after {earlier}, which does not run"
                 waiting.append(earlier)
         return ""

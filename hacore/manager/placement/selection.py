@@ -38,7 +38,7 @@ from typing import NamedTuple, TypeAlias
 
 from hacore.documents.schema import NodeFailure, ServiceRecord, Settings
 from hacore.manager.placement.capacity import Loads, topsis_scores
-from hacore.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, Placement, Strategy
+from hacore.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 
 
 def choose_node(
@@ -85,10 +85,15 @@ def _keep_equipped(
 ) -> frozenset[str]:
     """Keep the nodes on which a start is least likely to fail. Only a healthy service may be left without any."""
     if strategy == "stay" and not placement.checks.find_failed(sid, current):
-        return LIKELY_LACK.keep(placement, sid, nodes)
+        return _keep_without_outage(sid, nodes, placement)
     if strategy != "next" and not nodes.isdisjoint(placement.companion_counts(sid)):
         return nodes  # a doubt must not separate companions
     return LIKELY_LACK.keep(placement, sid, nodes) or CERTAIN_LACK.keep(placement, sid, nodes) or nodes
+
+
+def _keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
+    """Keep the nodes on which a healthy service and its companions are expected to run soon after a move."""
+    return UPGRADE.keep(placement, sid, LIKELY_LACK.keep(placement, sid, nodes))
 
 
 def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:
@@ -199,7 +204,7 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
     for sid, bundle, source in bundles:
-        equipped = LIKELY_LACK.keep(placement, sid, placement.allowed_nodes(sid))
+        equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, equipped | {source})
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
         shares = placement.load.shares(placement.load.demand(bundle))

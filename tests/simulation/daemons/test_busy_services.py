@@ -208,6 +208,18 @@ def test_service_is_shown_as_down_during_its_upgrade_and_then_started_without_a_
     assert (cluster.read_status().services[sid].exits, cluster.list_codes()) == (0, [])
 
 
+@pytest.mark.parametrize("commands", [(), ("service {} relocate n3",), ("crm n1 enable-node-maintenance",)])
+def test_warning_names_the_command_that_ends_the_wait_for_an_endless_upgrade(commands: tuple[str, ...]) -> None:
+    cluster = begin_upgrade("ct:1")
+    cluster.run(*commands)
+    cluster.sim.run(2 * cluster.sim.timing.monitor_s)
+    assert any("`hacore fencing off n1`" in warning.text for warning in cluster.read_status().warnings)
+    cluster.operator.give_command("fence n1")
+    cluster.wait_until(120, lambda: Start in cluster.effects)
+    assert not cluster.sim.services.upgrades  # the reset has ended dpkg
+    cluster.wait_for_nodes(["n2"], ["n3"])
+
+
 def test_shutdown_waits_for_an_upgrade_without_aborting_it() -> None:
     cluster = begin_upgrade("ct:1")
     cluster.sim.shut_down("n1", "shutdown")

@@ -48,6 +48,10 @@ class MovingCluster(SimulatedCluster):
         for node in nodes:
             self.sim.write(PREREQUISITES_REPORT.key(node), dump({sid: lack}))
 
+    def begin_upgrade(self, sid: str, node: str) -> None:
+        self.sim.services.upgrades.add((node, sid))
+        self.wait_until(30, lambda: self.read_view().services[sid].busy is not None)
+
     def wait_for(self, sid: str, node: str, within_s: float = SOON_S) -> None:
         self.wait_until(within_s, lambda: self.operator.is_running(sid) and self.operator.find_nodes(sid) == [node])
 
@@ -115,6 +119,13 @@ def test_move_that_waits_for_its_target_is_cancelled_with_its_companion() -> Non
     cluster.wait_until(5, lambda: cluster.operator.service_state("vm:2") == "migrate")
     cluster.operator.give_command(f"cancel-move {VM}")
     cluster.wait_until(3, lambda: cluster.operator.is_running(VM, "vm:2"))
+
+
+def test_refusal_of_another_move_names_the_cancellation() -> None:
+    cluster = MovingCluster(VM)
+    cluster.stall()
+    cluster.give(f"relocate {VM} n3")
+    assert f"`hacore migrate {VM} --cancel`" in cluster.operator.status["refusals"][0]["reason"]
 
 
 def test_queued_move_is_cancelled() -> None:
@@ -234,6 +245,32 @@ def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     assert cluster.sim.nodes["n1"].running == {APP}
     cluster.operator.request(DB, "started")
     cluster.wait_for(APP, "n3")
+
+
+@pytest.mark.parametrize("cause", [prefer_n2, lambda cluster: cluster.operator.give_command(DRAIN)])
+def test_move_waits_while_an_upgrade_keeps_an_earlier_service_down(cause: Callable[[MovingCluster], None]) -> None:
+    cluster = MovingCluster(APP, DB)
+    cluster.sim.run(5)
+    cluster.sim.services.stop("n2", DB, DB)
+    cluster.begin_upgrade(DB, "n2")
+    cause(cluster)
+    order = dump({"order": StartOrder([APP], [DB], strict=True)})
+    cluster.sim.write(RULES, order | (cluster.sim.store[RULES].value or {}))
+    cluster.assert_left_alone(APP)
+    cluster.sim.services.upgrades.clear()
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes(APP) in (["n2"], ["n3"]))
+
+
+def test_drain_does_not_separate_companions_during_an_upgrade() -> None:
+    cluster = MovingCluster(APP)
+    cluster.add(DB)
+    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([APP, DB], "positive")}))
+    cluster.begin_upgrade(DB, "n1")
+    cluster.operator.give_command(DRAIN)
+    cluster.assert_left_alone(APP)
+    assert f"{DB} and its companions wait for the end of its package upgrade" in cluster.describe_waits()
+    cluster.sim.services.upgrades.clear()
+    cluster.wait_until(60, lambda: cluster.sim.nodes["n2"].running == {APP, DB})
 
 
 @pytest.mark.parametrize(

@@ -41,6 +41,20 @@ host = local_host.LocalHost(Path("/run/hacore"), "node1")
 host.started.write("unit:own", {})
 print(*(sid for sid, config in json.load(sys.stdin).items() if is_upgrading(host, Job("", sid, "watch", config))))
 """
+LIST_LACKS = """
+import os
+from pathlib import Path
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.reports.collectors import PrerequisiteCollector
+resources = dict.fromkeys(["unit:it", "unit:own"], Resource("node2"))
+duties = NodeDuties("node1", Status(), resources, LrmStatus(), Settings())
+collector = PrerequisiteCollector(Path("/run/hacore"))
+for script in open(0):
+    os.system(script)
+    print([sid for sid, lack in collector.collect(duties).items() if lack.is_per_node])
+"""
+"""Prints a standby node's report after each line of its input."""
 
 
 class DpkgMachine(SystemdMachine):
@@ -94,6 +108,13 @@ def test_only_the_services_of_a_package_wait_for_it(machine: DpkgMachine) -> Non
     for package, busy in {"common": units, "server": units, "core": programs, "other": set()}.items():
         with machine.pause_in(f"PRERM='{PAUSE}' {DPKG} -i {package}.deb"):
             assert machine.list_busy() == busy, package
+
+
+def test_standby_node_reports_an_upgrade_without_waiting_for_its_next_full_check(machine: DpkgMachine) -> None:
+    begin = f"(PRERM='{PAUSE}' {DPKG} -i core.deb; touch done) > log & until [ -e /run/paused ]; do sleep 0.02; done"
+    end = "rm /run/paused; until rm done; do sleep 0.02; done"
+    reports = machine.shell(f"{' '.join(PYTHON)} -c '{LIST_LACKS}'", f"true\n{begin}\n{end}\n")
+    assert reports.splitlines() == ["[]", "['unit:it']", "[]"]
 
 
 def test_unpacked_package_counts_only_while_a_frontend_holds_its_lock(machine: DpkgMachine) -> None:

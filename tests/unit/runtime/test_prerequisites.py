@@ -16,6 +16,8 @@ def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: py
     group = {"members": ["proc:disk", "libvirt:web"], "disk": {"command": "x"}, "web": guest}
     resources = {"libvirt:web": Resource("n1", config=guest), "group:all": Resource("n1", config=group)}
     collector, path = PrerequisiteCollector(tmp_path), os.environ["PATH"]
+    monkeypatch.setattr("hacore.reports.collectors.MIN_PAUSE_S", 0)
+    monkeypatch.setattr("hacore.reports.collectors.PAUSE_FACTOR", 0)
 
     def collect() -> list[tuple[bool, bool]]:
         lacks = collector.collect(NodeDuties("n1", Status(), resources, LrmStatus(), Settings())).values()
