@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long mutants faults test lint types tests test-thorough test-system test-long coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -55,9 +55,18 @@ test-system: setup ## Test real processes, stores, agents and clusters; tests wi
 	@$(PYTEST) -n 4 tests/system -m "not slow and not vm and not timed"
 	@$(PYTEST) tests/system -m "not slow and timed"
 
-test-long: setup ## Run the tests that take minutes, and random tests with new examples
+LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
+TLC_TESTS := tests/system/model_check
+
+test-long: long-models long-system ## Run the tests that take minutes, and random tests with new examples
+
+long-models: setup ## The part of test-long that only computes: simulations and model checks
+	@$(PYTEST) -n 2 $(LONG) --ignore tests/system; simulated=$$?; \
+	$(PYTEST) $(LONG) $(TLC_TESTS) && exit $$simulated
+
+long-system: setup ## The part of test-long with real processes; tests with real deadlines run first
 	@$(PYTEST) -m "slow and timed" --timeout 3600; timed=$$?; \
-	$(PYTEST) -n 3 -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600 && exit $$timed
+	$(PYTEST) -n 3 $(LONG) tests/system --ignore $(TLC_TESTS) && exit $$timed
 
 coverage: setup ## Measure which lines and branches the quick and thorough tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
