@@ -183,11 +183,12 @@ class TraceSafetyChecker:
     def _check_master(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         revision, lock, shown = self.documents.get(MANAGER_LOCK_KEY) or (0, None, line)
         lock = lock or {"owner": "", "token": 0}
+        token = MANAGER_LOCK_KEY, lock["token"]
+        if lock["owner"] == line.node and not process.process_run.has_start:
+            self.token_owners.setdefault(token, process)  # the line that took the lock may have been rotated away
         if line.daemon != "crm" or MANAGER_LOCK_KEY not in line.fields["checks"]:
             yield TraceProblem.at(properties.ONE_MASTER, "the manager status is written without the manager lock", line)
-        elif lock["owner"] != line.node or not process.is_same(
-            self.token_owners.get((MANAGER_LOCK_KEY, lock["token"]))
-        ):
+        elif lock["owner"] != line.node or not process.is_same(self.token_owners.get(token)):
             owner = f"owned by {lock['owner']}" if lock["owner"] else "free"
             text = f"{line.node} writes as master, but the manager lock is {owner} (revision {revision})"
             yield TraceProblem.at(properties.ONE_MASTER, text, line, shown)

@@ -360,6 +360,16 @@ def test_rotated_file_is_read_with_its_successor(valid_traces: TraceFiles, tmp_p
     assert "1 without their start" in answer.output
 
 
+def test_trace_of_a_master_may_begin_with_a_decision(valid_traces: TraceFiles, tmp_path: Path) -> None:
+    path = next(path for path in save(valid_traces, tmp_path).values() if '"crm.master.write"' in path.read_text())
+    head, *lines = path.read_text().splitlines(keepends=True)
+    decision = next(at for at, line in enumerate(lines) if '"crm.master.write"' in line)
+    read = max(at for at, line in enumerate(lines[:decision]) if '"Snapshot"' in line)
+    path.write_text("".join([json.dumps({**json.loads(head), "again": True}) + "\n", *lines[read:]]))
+    answer = run_check(tmp_path)
+    assert answer.exit_code == 0, answer.output
+
+
 def test_json_answer(valid_traces: TraceFiles, tmp_path: Path) -> None:
     save(valid_traces, tmp_path)
     answer = json.loads(run_check("--json", tmp_path).stdout)
