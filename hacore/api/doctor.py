@@ -301,7 +301,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
         if risk:
-            yield warn(Code.SERVICE_LOCAL_DATA, risk, 'use shared storage; for Proxmox, see "Disks" in docs/proxmox.md')
+            fix = 'use shared storage as in docs/production.md; for Proxmox, see "Disks" in docs/proxmox.md'
+            yield warn(Code.SERVICE_LOCAL_DATA, risk, fix)
         if search.found:
             refusals += search.found
             yield fail(Code.SERVICE_OTHER_STARTER, search.explain(sid, members_of(snapshot)), "do that on every node")

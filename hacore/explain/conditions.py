@@ -231,7 +231,7 @@ class WarningCode(StrEnum):
     RESET_IF_ISOLATED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`: the service is declared safe to kill, but a finding vetoes that: its node is reset if it is isolated."""
     LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
-    """`add`, `apply`: the service has data on one node only, so its recovery fails or loses data."""
+    """`add`, `apply`: the service has data that other nodes cannot use, so its recovery fails or loses data."""
     STOP_QUEUED = auto(), Subject.SERVICE, Severity.ADVICE
     """`change`: a queued stop will override the requested state `started`."""
     WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE

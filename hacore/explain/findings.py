@@ -106,7 +106,7 @@ class FindingCode(StrEnum):
     SERVICE_DISK_CONFLICT = auto()
     """Two guests write to the same disk."""
     SERVICE_LOCAL_DATA = auto()
-    """A service has data on one node only, so its recovery fails or loses data."""
+    """A service has data that other nodes cannot use, so its recovery fails or loses data."""
     SERVICE_NOT_STARTABLE = auto()
     """A node lacks something that a service needs, such as its image. Other nodes report that within 5 minutes."""
     SERVICE_OTHER_STARTER = auto()

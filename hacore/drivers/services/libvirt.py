@@ -14,6 +14,7 @@ that they have seen running in the file ``SID.guest``.
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import signal
@@ -112,6 +113,7 @@ FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
 UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
 EMULATED_TPM, TPM_DIR = "devices/tpm/backend[@type='emulator']", "/var/lib/libvirt/swtpm"
 NVRAM_DIR = "/var/lib/libvirt/qemu/nvram"
+CEPH_CONFIG, CEPH_TIMEOUT_S = "/etc/ceph/ceph.conf", 5
 
 
 class LibvirtSettings(TypeSettings, frozen=True):
@@ -287,7 +289,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
                 raise NotProvisionedError(f"{sid}: libvirt lacks the secret {secret}, or its value; {advice}")
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """Return the first data that another node would miss, or find without the last writes."""
+        """Return the first data that another node would miss, find without the last writes, or fail to write."""
         domain = _read_file(sid, config)
         live = _read_status(sid, config).domain if _find_processes(sid, config) else None
         if live is not None and (unlisted := _list_images(live) - _list_images(domain)):
@@ -304,7 +306,7 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
         risk = _explain_tpm_loss(sid, domain if live is None else live)
         if not risk and domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
             return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
-        return risk
+        return risk or _explain_ceph_locks(sid, domain)
 
     # ------------------------------------------------------------------------------------------------------- changing
 
@@ -474,15 +476,68 @@ def _list_secrets(domain: Element) -> list[str]:
     return sorted({*filter(None, names)})
 
 
+def _find_secret(sid: str, name: str) -> str:
+    """Return the UUID of the secret with this UUID or usage."""
+    rows = [line.strip().split(maxsplit=2) for line in _virsh(sid, "secret-list").splitlines()]
+    return next((row[0] for row in rows if row[2:] == [name]), name)
+
+
 def _has_secret(sid: str, name: str) -> bool:
     """Whether libvirt has the secret with this UUID or usage, and its value unless the secret is private."""
-    rows = [line.strip().split(maxsplit=2) for line in _virsh(sid, "secret-list").splitlines()]
-    uuid = next((row[0] for row in rows if row[2:] == [name]), name)
+    uuid = _find_secret(sid, name)
     try:
         _virsh(sid, "secret-get-value", "--secret", uuid)
     except ServiceError as problem:  # libvirt also refuses to show a private value
         return not re.search("failed to get secret|Secret not found", str(problem))
     return True
+
+
+def _explain_ceph_locks(sid: str, domain: Element) -> str:
+    """Return why the guest may be unable to take the lock of an RBD image from a lost node; "" if it can."""
+    for disk in filter(_is_writable, domain.findall("devices/disk")):
+        source, auth = disk.find("source[@protocol='rbd']"), disk.find(".//auth")
+        if source is None or auth is None:
+            continue
+        user = f"client.{auth.get('username')}"
+        try:
+            if not _can_blocklist(sid, source, auth):
+                return f"{sid} cannot write after a failover, because Ceph's {user} lacks mon 'profile rbd'"
+        except ServiceError as problem:
+            return f"{problem}; so check with `ceph auth get {user}` that it has mon 'profile rbd', for a failover"
+    return ""
+
+
+# A user of Ceph cannot read its own rights. But Ceph checks them before it refuses this address, so nothing is changed.
+# The program ceph would not send the address.
+_BLOCKLIST_PROBE = """
+import errno, json, os, rados
+request = {"prefix": "osd blocklist", "blocklistop": "add", "addr": "none/0"}
+with rados.Rados(**json.loads(os.environ["CONNECTION"])) as cluster:
+    print(errno.errorcode.get(-cluster.mon_command(json.dumps(request), b"")[0]))
+"""
+
+
+def _can_blocklist(sid: str, source: Element, auth: Element) -> bool:
+    """Whether Ceph lets the disk's user blocklist a client. Raises :class:`ServiceError` if that is unknown."""
+    secret = next((it.get("uuid") or it.get("usage", "") for it in auth.findall("secret")), "")
+    key = _virsh(sid, "secret-get-value", "--secret", _find_secret(sid, secret))
+    settings = {"key": key, "client_mount_timeout": str(CEPH_TIMEOUT_S), "rados_mon_op_timeout": str(CEPH_TIMEOUT_S)}
+    if monitors := ",".join(map(_format_address, source.findall("host"))):
+        settings["mon_host"] = monitors
+    default_file = CEPH_CONFIG if Path(CEPH_CONFIG).exists() else None
+    file = next((config.get("file") for config in source.findall("config")), default_file)
+    connection = json.dumps({"rados_id": auth.get("username"), "conffile": file, "conf": settings})
+    result = run(sid, ("/usr/bin/python3", "-Ic", _BLOCKLIST_PROBE), CALL_TIMEOUT_S, {"CONNECTION": connection})
+    if (answer := result.output.strip()) not in {"EACCES", "EINVAL"}:
+        raise ServiceError(f"{sid}: cannot ask Ceph with python3-rados: {result.reason}")
+    return answer == "EINVAL"
+
+
+def _format_address(host: Element) -> str:
+    name, port = host.get("name", ""), host.get("port")
+    if ":" in name:
+        name = f"[{name}]"
+    return f"{name}:{port}" if port else name
 
 
 def _read_file(sid: str, config: Config) -> ElementTree.Element:
