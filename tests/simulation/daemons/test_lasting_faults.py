@@ -450,6 +450,19 @@ def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str
     cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere("vm:1", "n2"))
 
 
+def test_guest_whose_target_loses_its_power_as_it_arrives_has_a_way_out() -> None:
+    """The target has not confirmed that it guards the guest, so the expiry of its lock proves nothing."""
+    cluster = CheckedCluster("vm:1")
+    cluster.sim.run(2)
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.sim.power_off("n2", "power")
+    cluster.settle()
+    assert cluster.list_warnings("vm:1") == [WarningCode.WAITS_FOR_NODE]
+    cluster.checker.check_availability()
+    assert cluster.is_running_elsewhere("vm:1", "n2")
+
+
 def test_service_that_waits_for_a_node_keeps_no_lrm_from_restarting() -> None:
     cluster = CheckedCluster()
     cluster.give("enable-node-maintenance n3")
