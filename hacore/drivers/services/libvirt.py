@@ -525,7 +525,7 @@ def _can_blocklist(sid: str, source: Element, auth: Element) -> bool:
     if monitors := ",".join(map(_format_address, source.findall("host"))):
         settings["mon_host"] = monitors
     default_file = CEPH_CONFIG if Path(CEPH_CONFIG).exists() else None
-    file = next((config.get("file") for config in source.findall("config")), default_file)
+    file = next((config.get("file", "") for config in source.findall("config")), default_file)
     connection = json.dumps({"rados_id": auth.get("username"), "conffile": file, "conf": settings})
     result = run(sid, ("/usr/bin/python3", "-Ic", _BLOCKLIST_PROBE), CALL_TIMEOUT_S, {"CONNECTION": connection})
     if (answer := result.output.strip()) not in {"EACCES", "EINVAL"}:
