@@ -3,7 +3,7 @@ Details that the sentences of the properties leave open:
 
 - OneMaster: the manager status is written only by the owner of the manager lock, with its current token.
 - FenceBeforeRecover: a node's lock is taken for fencing only when the node is marked; a record goes into recovery only
-  while that lock is held and the service no longer runs on the node.
+  while that lock is held, or the node is known to be off, and the service no longer runs on the node.
 - OneLockOwner: only the machine that is registered for a node commits transactions as that node.
 - AckOnce: retries, the upkeep of running services and the protection of stopped ones are exempt.
 - NoNeedlessReset is checked by :mod:`hacore.explain.why`, ResetBeforeTakeover by
@@ -41,6 +41,21 @@ STOPPING_STATES = frozenset({"request_stop", "migrate", "relocate"})
 """States in which an LRM's success means that the service has left its node."""
 
 
+def _find_power_offs(line: Line) -> Iterator[tuple[str, int]]:
+    """Yield the lock and its revision for each node that the outcomes in this line have verified to be off."""
+    for outcome in line.fields["answer"]:
+        if outcome["off"]:
+            yield agent_lock_key(outcome["target"]), outcome["revision"]
+
+
+def _find_confirmations(commands: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
+    """Yield the same for each confirmation in the queue of commands."""
+    for command in commands.get("queue", ()):
+        match command["text"].split():
+            case ["confirm-off", node, revision] if revision.isdecimal():
+                yield agent_lock_key(node), int(revision)
+
+
 @dataclass(slots=True)
 class _Process:
     """The state of one process at the current line."""
@@ -76,6 +91,8 @@ class TraceSafetyChecker:
         self.documents: dict[str, tuple[int, Any, Line]] = {}
         """The last known revision and value of each document, and the line that shows them."""
         self.token_owners: dict[tuple[str, int], _Process] = {}
+        self.powered_off: set[tuple[str, int]] = set()
+        """Locks and revisions at which their nodes were verified or confirmed to be off."""
         self.running_on: dict[str, dict[str, TimedLine]] = {}
         """By service: the nodes where it runs, and the line that first showed it."""
         self.hardware_logged = {line.node for line in traces.hardware}
@@ -100,6 +117,8 @@ class TraceSafetyChecker:
                 yield from self._check_worker(moment, line.worker[0])
             elif line.request == "FindServices":
                 self._record_presence(moment)
+            elif line.request == "CollectPowerOutcomes":
+                self.powered_off.update(_find_power_offs(line))
             elif line.request in _CHECKS:
                 yield from _CHECKS[line.request](self, process, line)
 
@@ -149,6 +168,8 @@ class TraceSafetyChecker:
             yield from self._check_token(process, own, line)
         if line.daemon == "crm":
             yield from self._check_fencing(line)
+        if COMMANDS in writes:
+            self.powered_off.update(_find_confirmations(process.get_value(COMMANDS)))
         if STATUS in writes:
             yield from self._check_master(process, line)
             yield from self._check_recovery(line)
@@ -218,6 +239,9 @@ class TraceSafetyChecker:
         return bool(record["state"] == "freeze" and results.get(record["request_id"]) == "success")
 
     def _check_recovery(self, line: Line) -> Iterator[TraceProblem]:
+        off_nodes = {key.removeprefix(LOCK_PREFIX) for key, _ in self.powered_off & line.fields["checks"].items()}
+        for node in off_nodes - self.hardware_logged:
+            self._clear_node(node)
         before = self._status().get("services", {})
         for sid, record in valid_value(STATUS, line.fields["writes"][STATUS]).get("services", {}).items():
             was = before.get(sid)
@@ -227,7 +251,8 @@ class TraceSafetyChecker:
             key = agent_lock_key(node)
             lock = (self.documents.get(key) or (0, None, line))[1] or {"owner": ""}
             is_fenced = lock["owner"] == FENCING_OWNER and key in line.fields["checks"]
-            if not is_fenced and not self._was_stopped_for_reboot(was):
+            is_off = was["state"] in UNGUARDED_STATES and node in off_nodes
+            if not (is_fenced or is_off or self._was_stopped_for_reboot(was)):
                 yield TraceProblem.at(
                     properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered from {node}, which is not fenced", line
                 )
@@ -393,6 +418,8 @@ class TraceSafetyChecker:
         if process.deadline is None or process.process_run.timing is None:
             return
         deadline, deadline_line = process.deadline
+        if line.request == "KeepAlive" and line.answer("Accepted") is not None:
+            deadline = line.fields["deadline_s"]  # a pause may have delayed only the answer, whose time the line has
         if line.t > deadline + process.process_run.timing.reset_s:
             process.deadline = None
             text = f"still runs {line.t - deadline:.2f} s after its watchdog's deadline"
@@ -516,13 +543,10 @@ class _ExpiryChecker:
                     self.expired.add((key, self._document(key).revision))
                 self.count_start_s[key] = self.collected_s
             case "CollectPowerOutcomes":
-                answer = line.fields["answer"]
-                self.powered_off |= {
-                    (agent_lock_key(outcome["target"]), outcome["revision"]) for outcome in answer if outcome["off"]
-                }
+                self.powered_off.update(_find_power_offs(line))
             case "Transact" if self.documents:
                 if COMMANDS in line.fields["writes"]:
-                    self._record_confirmations()
+                    self.powered_off.update(_find_confirmations(valid_value(COMMANDS, self._document(COMMANDS).value)))
                 return "; ".join([*self._check_takeovers(line), *self._check_reports(line)])
         return ""
 
@@ -535,12 +559,6 @@ class _ExpiryChecker:
             if self.has_all_counts and key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
                 self.count_start_s[key] = line.t
         self.documents, self.has_all_counts = documents, True
-
-    def _record_confirmations(self) -> None:
-        for command in valid_value(COMMANDS, self._document(COMMANDS).value).get("queue", ()):
-            match command["text"].split():
-                case ["confirm-off", node, revision] if revision.isdecimal():
-                    self.powered_off.add((agent_lock_key(node), int(revision)))
 
     def _remaining_s(self, key: str) -> float:
         if key not in self.count_start_s:
