@@ -519,7 +519,7 @@ with rados.Rados(**json.loads(os.environ["CONNECTION"])) as cluster:
 
 def _can_blocklist(sid: str, source: Element, auth: Element) -> bool:
     """Whether Ceph lets the disk's user blocklist a client. Raises :class:`ServiceError` if that is unknown."""
-    secret = next((it.get("uuid") or it.get("usage", "") for it in auth.findall("secret")), "")
+    secret = next((it.get("uuid", "") or it.get("usage", "") for it in auth.findall("secret")), "")
     key = _virsh(sid, "secret-get-value", "--secret", _find_secret(sid, secret))
     settings = {"key": key, "client_mount_timeout": str(CEPH_TIMEOUT_S), "rados_mon_op_timeout": str(CEPH_TIMEOUT_S)}
     if monitors := ",".join(map(_format_address, source.findall("host"))):
