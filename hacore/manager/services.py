@@ -111,7 +111,7 @@ class ServiceStep:
         would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
         if would_stay_down and not self.round_state.can_move_live(self.sid):
             node = record.node
-        stays_alone = strategy == "stay" and node == record.node and node not in placement.excluded_nodes(self.sid)
+        stays_alone = strategy == "stay" and node == record.node and node not in placement.rival_nodes(self.sid)
         is_settled = stays_alone and can_start and not placement.depends_on_all_services(self.sid)
         self.version_of = Placement.related_version if is_settled else Placement.overall_version
         return node

@@ -57,7 +57,7 @@ def choose_pve_node(
     5. Services follow a companion that is failing.
     """
     current = record.node
-    allowed, excluded = placement.allowed_nodes(sid), placement.excluded_nodes(sid)
+    allowed, excluded = placement.allowed_nodes(sid), placement.rival_nodes(sid)
     others = (other for other in placement.rules.companions(sid) if other != sid)
     companions = Counter(node for other in others for node in placement.nodes_of(other)[-1:])
     may_stay = current in allowed and (current in companions or current not in excluded)

@@ -138,7 +138,7 @@ class _ApartFilter(_RuleFilter):
         return f"{sid} is kept apart from {', '.join(blockers)} on {node}" if blockers else ""
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return nodes - {node for node in nodes & placement.excluded_nodes(sid) if placement.blockers(sid, node)}
+        return nodes - placement.excluded_nodes(sid)
 
     def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
         return not placement.must_leave(sid, node)
@@ -463,6 +463,10 @@ class Placement:
         return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
 
     def excluded_nodes(self, sid: str) -> set[str]:
+        """The nodes on which the service has :meth:`blockers`."""
+        return {node for node in self.rival_nodes(sid) if self.blockers(sid, node)}
+
+    def rival_nodes(self, sid: str) -> set[str]:
         """The nodes occupied by services that this one must be kept apart from."""
         services = self.rules.separate_services.get(self.rules.leader_of(sid), ())
         leaders = self.rules.separate_leaders.get(sid, ())
