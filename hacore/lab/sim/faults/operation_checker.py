@@ -270,9 +270,10 @@ class OperationChecker:
         return self._is_healthy(node) and has_data and has_images and is_allowed and passes_checks and has_place
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
-        """Whether the service needs no local data that a fault keeps on another node."""
-        services = self.sim.services
-        return node == view.services[sid].node or sid not in services.with_local_data & services.stuck
+        """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
+        services, home = self.sim.services, self.sim.nodes[view.services[sid].node]
+        is_held = sid in services.with_local_data & services.stuck and self._is_healthy(home)
+        return node == home.name or not is_held
 
     def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
         """Whether the node's replica is recorded as current, and has not been lost with its disk since."""
