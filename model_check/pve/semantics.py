@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.lab.pve import substitution
-from hacore.lab.pve.substitution import UNCOUNTED_STATES
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.tables import lrm_table
 from hacore.protocol.tables.service_table import NEW_REQUEST_ID
@@ -32,7 +31,7 @@ class PveLrmSemantics(LrmSemantics):
         own = super().facts()
         return own | {
             substitution.RECORDS_ACTIVE: lambda c, n: some(
-                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*UNCOUNTED_STATES)
+                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*substitution.UNCOUNTED_STATES)
             ),
             substitution.DISARM_WANTED: lambda c, n: c.disarm != "armed",
             substitution.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],
