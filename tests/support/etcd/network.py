@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import random
 import socket
 import struct
 import subprocess
@@ -22,16 +23,13 @@ _net_numbers = count()
 
 
 class Network:
-    """``size`` namespaces with an address each. Names and addresses are unique to this process."""
+    """``size`` namespaces with an address each. Names and addresses are unique on this machine."""
 
     def __init__(self, size: int) -> None:
         pid, made = os.getpid(), next(_net_numbers)
-        self.bridge = f"hb{pid}n{made}"
-        which = (4 * pid + made) % (64 * 256)
-        self.subnet = f"100.{64 + which // 256}.{which % 256}"
+        self.bridge, self.subnet = _add_bridge()
         self.names = [f"hn{pid}n{made}x{number}" for number in range(size)]
         self._cables = [f"hv{pid}n{made}x{number}" for number in range(size)]
-        _ip(f"link add {self.bridge} type bridge", f"link set {self.bridge} up")
         self._switch = ""
         self._relays: list[subprocess.Popen[bytes]] = []
         self.outside = f"{self.subnet}.254"
@@ -143,6 +141,18 @@ class Network:
 
     def _nft(self, number: int, script: str) -> None:
         subprocess.run([*self.command_prefix(number), "nft", "-f", "-"], input=script, text=True, check=True)
+
+
+def _add_bridge() -> tuple[str, str]:
+    """Return a new bridge and its subnet. It is named after the subnet, so that no two processes get the same one."""
+    rng = random.SystemRandom()
+    while True:
+        subnet = f"100.{rng.randrange(64, 128)}.{rng.randrange(256)}"
+        command = ["ip", "link", "add", f"hb{subnet}", "up", "type", "bridge"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if not done.returncode:
+            return f"hb{subnet}", subnet
+        assert "File exists" in done.stderr, done.stderr
 
 
 def _set_link(device: str, *, is_up: bool) -> None:
