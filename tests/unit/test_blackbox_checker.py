@@ -94,6 +94,8 @@ def test_calm_after_a_stop(world: World, holds: bool) -> None:
     [
         ("12:00 UTC  b  proc:web, proc:db moved from a to b: a was fenced", True),
         ("12:00 UTC  b  proc:web moved from a to b", False),
+        ("proc:db moved from a to b: proc:db returns; proc:web moved from a to b: proc:web returns", True),
+        ("proc:db moved from a to b: it follows proc:web; proc:web moved from a to b", False),
         ("12:00 UTC  b  proc:web2 moved from a to b: a was fenced", False),
         ("proc:web moved from a to b: a was fenced\nproc:web moved from b to a: it prefers a", False),
     ],

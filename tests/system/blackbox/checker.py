@@ -177,7 +177,7 @@ def check_calm(world: World, ended: Sequence[Run], allowed: Collection[tuple[str
 
 def check_history(moved: Mapping[str, str], history: str) -> Iterator[str]:
     """The last move in `hacore history` of each of these services leads to its new node, and has a reason."""
-    moves = re.findall(r"^(.*?) moved from \w+ to (\w+)(: \S)?", history, re.MULTILINE)
+    moves = re.findall(r"(?:^|; )([^;\n]*?) moved from \w+ to (\w+)(: \S)?", history, re.MULTILINE)
     for sid, node in moved.items():
         own = [(target, bool(reason)) for subjects, target, reason in moves if sid in re.split("[, ]", subjects)]
         if own[-1:] != [(node, True)]:
