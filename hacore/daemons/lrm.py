@@ -206,7 +206,7 @@ class Lrm(Daemon):
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
             excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
-            self.shutdown.observe_stops(self.duties, self.now_s, is_delaying=is_delaying)
+            self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
             self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
@@ -357,7 +357,7 @@ class Lrm(Daemon):
         protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job is not None,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
         protocol.WORKER_RUNNING: lambda lrm: bool(lrm.jobs.workers.running),
-        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news,
+        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news or lrm._shows_earlier_shutdown(),
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
         protocol.RESUME_DUE: lambda lrm: lrm.deadline.is_resume_due,
@@ -381,6 +381,9 @@ class Lrm(Daemon):
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
         return must_move and not self.shutdown.has_drain_failed
+
+    def _shows_earlier_shutdown(self) -> bool:
+        return self.duties.lrm_status.is_stop_overdue and not self.shutdown.is_stop_overdue
 
     def _must_stop(self) -> bool:
         return self.is_shutting_down and not self._can_move_services()
@@ -527,6 +530,7 @@ class Lrm(Daemon):
     def _publish(self) -> RequestGenerator[None]:
         self.round.has_worked = True
         status = self.publication.begin(self.jobs.changes, self.duties)
+        status.is_stop_overdue = self.shutdown.is_stop_overdue
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
             self.publication.confirm(self.jobs.changes)

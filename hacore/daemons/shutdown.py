@@ -63,12 +63,10 @@ class LrmShutdown:
         is_arriving = any(it.arrived or (it.state, it.target) == ("migrate", self._node) for _, it in duties.records)
         return is_arriving and now_s - self._requested_s < self._timing.lock_ttl_s
 
-    def observe_stops(self, duties: NodeDuties, now_s: float, *, is_delaying: bool) -> None:
+    def observe_stops(self, now_s: float, *, is_delaying: bool) -> None:
         """Begin a drain if a stop has been delaying other services for at least as long as a failover would take."""
         is_draining = self.is_stop_overdue and not self.has_drain_failed
-        # A thaw ends the node's maintenance for a moment, in which the services of an earlier drain would return.
-        has_drained = any(record.maintenance_node == self._node for record in duties.status.services.values())
-        is_due = is_delaying and not is_draining and not (has_drained and duties.has_frozen_services())
+        is_due = is_delaying and not is_draining
         self._delayed_since_s = min(self._delayed_since_s, now_s) if is_due else inf
         if now_s - self._delayed_since_s >= self._patience_s:
             self.is_stop_overdue, self.has_drain_failed = True, False

@@ -413,6 +413,8 @@ class LrmStatus(msgspec.Struct):
     """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
     health: dict[str, dict[str, Health]] = {}
     """By request id: ``Outcome.health``, unless it is empty."""
+    is_stop_overdue: bool = False
+    """Whether a stop blocks the node's shutdown. It then gets no services, even while its mode is active for a thaw."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""

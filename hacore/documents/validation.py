@@ -155,6 +155,7 @@ _LRM_STATUS = DocumentType(
         ("health", "*"),
         ("health",),
         ("mode",),
+        ("is_stop_overdue",),
     ),
     _find_unknown_outcome,
 )

@@ -180,7 +180,8 @@ class DecisionCache(DocumentCache):
     ) -> Placement:
         """The current placement of all services. Raises DocumentError."""
         online = status.online_nodes()
-        draining = frozenset(online).intersection(status.maintenance)
+        leaving = (node for node in online if self.lrm(snapshot, node).is_stop_overdue)
+        draining = frozenset(online).intersection(status.maintenance).union(leaving)
         recent_failures = status.node_failures() - overcome_failures
         static, dynamic, budget = self._read_figures(snapshot, rules)
         budget = budget.hold_back(status.held_back)

@@ -70,7 +70,7 @@ class _DefectFilter(NodeFilter):
 
 
 class _MaintenanceFilter(NodeFilter):
-    """Rejects the nodes whose maintenance is requested. Their state follows only in the next decision."""
+    """Rejects the nodes that are being drained. Their state follows only in a later decision."""
 
     depends_on_all_services = False
 
@@ -305,7 +305,7 @@ class Placement:
         self.load = load
         self.checks = checks
         self.draining = draining
-        """The online nodes whose maintenance is requested."""
+        """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
         self.busy = busy or {}
         """By service: the operation outside hacore that holds it on its node."""
         self.recent_failures = recent_failures

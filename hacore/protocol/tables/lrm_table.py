@@ -133,7 +133,7 @@ RESULTS_NEW = Fact(
     "RESULTS_NEW",
     FactSource.LOCAL,
     "The outcomes of some finished workers are not yet published, or the LRM has not yet reported that it stopped a "
-    "frozen service for the shutdown.",
+    "frozen service for the shutdown, or its status still shows an overdue stop of an earlier LRM.",
 )
 ALL_STOPPED = Fact("ALL_STOPPED", FactSource.LOCAL, "Every service of this node has been stopped for the shutdown.")
 GUARD_ATTEMPTS_LEFT = Fact(

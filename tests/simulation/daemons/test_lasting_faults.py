@@ -11,7 +11,7 @@ from hacore.daemons.base import Evaluators
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
-from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump
+from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
 from hacore.explain.cluster_view import list_state_samples
 from hacore.explain.conditions import WarningCode, find_conditions
 from hacore.lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
@@ -270,6 +270,29 @@ def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: st
     cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
     assert not cluster.checker.read_view().services["ct:pinned"].running
     cluster.assert_never(60, lambda: not cluster.operator.is_running(APP))
+
+
+def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -> None:
+    cluster = CheckedCluster()
+    cluster.operator.configure("ct:pinned", Resource("n1"))
+    cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
+    shut_down_with_stuck_service(cluster, "reboot")
+    cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    cluster.wait_until(60, lambda: cluster.operator.status["services"]["ct:pinned"]["state"] == "freeze")
+    cluster.set_rules()
+    cluster.assert_never(LIMIT_S, lambda: not cluster.operator.is_running(APP))
+    assert cluster.is_running_elsewhere("ct:pinned", "n1")
+
+
+def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
+    cluster = CheckedCluster()
+    shut_down_with_stuck_service(cluster, "reboot")
+    cluster.wait_until(30, lambda: lrm_of(cluster.checker.read_view().snapshot, "n1").is_stop_overdue)
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.boot("n1")
+    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+    cluster.give(f"relocate {OTHER} n1")
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == ["n1"])
 
 
 @pytest.mark.parametrize("marked", [["n1"], ["n1", "n2"]])
