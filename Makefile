@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long confirm-proof mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -26,6 +26,11 @@ check: setup ## Check the protocol, and the upgrade from the last release, in so
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long
+
+confirm-proof: setup ## Export all obligations of the proof to build/proof, and check them with cvc5
+	@rm -rf build/proof
+	@$(BIN)/hacore protocol prove --quiet --no-cache --smtlib build/proof
+	@$(BIN)/python tools/confirm_proof.py build/proof
 
 mutants: setup ## Check that the model kills the listed mutants of the tables
 	@$(BIN)/hacore protocol mutants

@@ -49,8 +49,8 @@ consequence, and the meaning of the model's fields.
 Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
 a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
 
---tables checks your own tables: a Python module that defines them, or the edited output of `hacore tables --json`. To
-change a guard there, edit its `text` and delete its `tree`. hacore's tables are used where FILE defines none.
+--tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore tables
+--json`. To change a guard there, edit its `text` and delete its `tree`. hacore's tables are used where FILE has none.
 
 --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
 printed by `hacore tables --json` of the old version, and the others run the current tables, in every order. Each step
@@ -66,7 +66,8 @@ Examples:
 
 \b
 Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that
-must be possible never happens; 3 a check could not be run; 2 usage error.
+must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run; 2 usage
+error.
 """
 
 
@@ -123,6 +124,9 @@ def check(
                 print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
             if result.verdict is Verdict.SAFETY or (result.verdict and result.violations):
                 ending = "; stopped at the first counterexample (--html and --json have all its steps)"
+                break
+            if result.verdict is Verdict.NOT_PROVED:
+                ending = "; stopped at the first failed proof"
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
     if before:
@@ -300,6 +304,8 @@ obligation, which a solver (Z3) checks separately, assuming all invariants befor
 whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
 Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
 
+--smtlib also writes each obligation as a file that any SMT solver can check: it holds if the answer is `unsat`.
+
 --why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which durations
 two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
 difference from Proxmox VE HA, as named in docs/differences-from-proxmox.md.
@@ -313,7 +319,7 @@ Examples:
   hacore protocol prove --why "active before locked"     what would follow if hacore did this like Proxmox VE HA
 
 \b
-Exit codes: 0 proved; 12 refuted; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
+Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 
 MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
@@ -326,6 +332,9 @@ MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
 )
+@click.option(
+    "--smtlib", type=click.Path(file_okay=False, path_type=Path), metavar="DIR", help="Export the obligations to DIR."
+)
 @click.option("--quiet", "-q", is_flag=True, help="Show only what is not proved, and the summary.")
 @no_cache_option
 @json_option
@@ -335,20 +344,28 @@ def prove(
     *,
     why: str | None,
     timeout_s: float,
+    smtlib: Path | None,
     quiet: bool,
     no_cache: bool,
     as_json: bool,
 ) -> None:
+    if smtlib and why is not None:
+        raise click.UsageError("--why has no obligations to export; leave out --smtlib")
+    if smtlib and any(smtlib.glob("*")):
+        raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
     if why is not None:
         raise SystemExit(_explain(why, as_json))
-    raise SystemExit(_prove(rows, timeout_s, quiet=quiet, no_cache=no_cache, as_json=as_json))
+    raise SystemExit(_prove(rows, timeout_s, smtlib, quiet=quiet, no_cache=no_cache, as_json=as_json))
 
 
-def _prove(rows: tuple[str, ...], timeout_s: float, *, quiet: bool, no_cache: bool, as_json: bool) -> int:
+def _prove(
+    rows: tuple[str, ...], timeout_s: float, smtlib: Path | None, *, quiet: bool, no_cache: bool, as_json: bool
+) -> int:
     from model_check.cache import ResultCache
     from model_check.proof.induction import Obligation, prove_all
     from model_check.proof.known_proofs import KnownProofs
-    from model_check.proof.summary import ProofSummary
+    from model_check.proof.smtlib import SmtLibWriter
+    from model_check.proof.summary import ProofSummary, describe_obligation
     from model_check.proof.theorem import make_prover
 
     gc.set_threshold(50_000)  # formulas are never garbage, so collections find little
@@ -365,11 +382,14 @@ def _prove(rows: tuple[str, ...], timeout_s: float, *, quiet: bool, no_cache: bo
         checked = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
     else:
         checked = prove_all(make, only=proved.missing)
+    writer = SmtLibWriter(prover, smtlib) if smtlib else None
     with progress_bar(due) as advance:
         for obligation in proved.complete(checked):
             found.append(obligation)
+            if writer:
+                writer.write(obligation)
             if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
-                print_above_bar(f"{len(found) / due:4.0%}  {obligation}")
+                print_above_bar(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s)
     print_answer(summary.as_json(), [str(summary)], as_json)

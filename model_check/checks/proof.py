@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 
 from hacore.protocol.table import Table
+from model_check.checks.safety import build_checked_model, counterexamples
+from model_check.explore import explore
+from model_check.language.ground import GroundModel
 from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.mutants.configs import MutantConfig
+from model_check.mutants.runner import MAX_STATES, PROPERTIES
 from model_check.proof.induction import Obligation, prove_all
 from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.known_proofs import KnownProofs
+from model_check.proof.summary import describe_obligation
 from model_check.proof.theorem import make_prover
+from model_check.report.formats import headline
+from model_check.report.narration import narrate
 from model_check.report.outcome import Check, Figure, Verdict
 
 ObligationCallback = Callable[[Obligation, int], None]
@@ -42,8 +50,7 @@ def check_proof(
     The proof ends at the first obligation that is refuted. ``abort``: see :func:`prove_all`. ``proved``: the
     obligations of these tables that need no proof.
 
-    With ``old``, only the steps that differ in those tables are proved. A failed proof is then no safety violation,
-    because another invariant may hold of these steps.
+    With ``old``, only the steps that differ in those tables are proved.
     """
     factory = partial(make_prover, tables=tables, old=old)
     proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
@@ -54,10 +61,28 @@ def check_proof(
         {"conjuncts": len(INVARIANTS), "properties": len(SAFETY_PROPERTIES)},
         on_obligation,
     )
-    if not old:
-        return check
-    verdict = Verdict.BROKEN if check.verdict is Verdict.SAFETY else check.verdict
-    return replace(check, group="upgrade", sentence=UPGRADE_SENTENCE, verdict=verdict)
+    return replace(check, group="upgrade", sentence=UPGRADE_SENTENCE) if old else check
+
+
+def search_violation(
+    failed: Check, tables: Mapping[str, Table], configs: Sequence[MutantConfig], on_progress: Callable[[str], None]
+) -> Check:
+    """Add to a failed proof a run that violates a safety property, if one of the configurations has one.
+
+    A counterexample to induction is no such run, because it may begin in a state that is never reached.
+    """
+    for number, config in enumerate(configs, 1):
+        on_progress(f"not proved; searching for a violation in configuration {number} of {len(configs)}")
+        ground = GroundModel(build_checked_model(config.model, tables))
+        for violation in counterexamples(ground, explore(ground, limit=MAX_STATES, invariants=PROPERTIES)):
+            problem = f"{headline(failed)}\nThe configuration '{config.model.name}' has a run with a violation."
+            violations = (narrate(violation, ground, tables),)
+            return replace(failed, verdict=Verdict.SAFETY, problem=problem, violations=violations)
+    return replace(
+        failed,
+        problem=f"{failed.problem}\nNo run with a violation was found in {len(configs)} small configurations. If the "
+        "tables are safe, the proof needs another invariant in model_check/proof/invariants/.",
+    )
 
 
 def summarise_proof(
@@ -81,8 +106,8 @@ def summarise_proof(
         group="prove",
         name=name,
         sentence=sentence,
-        verdict=Verdict.SAFETY if refuted else Verdict.BROKEN if unmet else Verdict.PASSED,
+        verdict=Verdict.NOT_PROVED if refuted else Verdict.BROKEN if unmet else Verdict.PASSED,
         seconds=time.perf_counter() - begin,
         figures={"obligations": len(obligations), "proved": len(obligations) - len(unmet), **cached, **figures},
-        problem="\n".join(map(str, unmet[:MAX_OBLIGATIONS_SHOWN])),
+        problem="\n".join(map(describe_obligation, unmet[:MAX_OBLIGATIONS_SHOWN])),
     )

@@ -25,13 +25,14 @@ from model_check.checks.liveness import (
     check_short_watchdog,
 )
 from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
-from model_check.checks.proof import check_proof
+from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
 from model_check.checks.replica import explore_replica, prove_replica
 from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.table_loader import load_tables
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
+from model_check.checks.unmodelled_rows import check_unmodelled_rows
 from model_check.explore import Progress
 from model_check.models import liveness, rolling_upgrade
 from model_check.models.configs import (
@@ -45,6 +46,7 @@ from model_check.models.configs import (
     ModelConfig,
 )
 from model_check.models.weakened_protocols import WEAKENED_PROTOCOLS, WeakenedProtocol
+from model_check.mutants.configs import SMALL_CONFIGS
 from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
@@ -136,6 +138,8 @@ class CheckRun:
             return replace(known, is_cached=True)
         self.on_progress(f"{job.group}: {job.name}")
         check = self._started.get(key, job.run)()
+        if (job.group, job.name) == PROOF and check.verdict is Verdict.NOT_PROVED:
+            check = search_violation(check, self._loaded, SMALL_CONFIGS, self.on_progress)
         self._started[key] = lambda: check
         if check.verdict is Verdict.PASSED:
             self.results.store(key, check)
@@ -159,6 +163,7 @@ class CheckRun:
             for missing in (*MISSING_ASSUMPTIONS, *(SLOW_MISSING_ASSUMPTIONS if level is Level.LONG else ())):
                 yield Job("must fail", missing.name, partial(check_assumption_needed, missing))
             yield Job("must fail", "short watchdog", check_short_watchdog)
+        yield Job("prove", "rows left out", partial(check_unmodelled_rows, loaded))
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
             yield Job("prove", "replica", partial(prove_replica, loaded))

@@ -64,8 +64,13 @@ class Obligation:
     counterexample: Counterexample | None = None
     is_cached: bool = False
 
+    @property
+    def claim(self) -> str:
+        step = self.action or "initial state"
+        return f"{step} preserves {self.invariant}"
+
     def __str__(self) -> str:
-        line = f"{self.action or 'initial state'} preserves {self.invariant}: {self.verdict} ({self.seconds:.2f} s)"
+        line = f"{self.claim}: {self.verdict} ({self.seconds:.2f} s)"
         if self.counterexample:
             return f"{line}\n{render(self.counterexample)}"
         if self.reason:

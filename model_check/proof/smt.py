@@ -45,10 +45,15 @@ Change: TypeAlias = list[tuple[Any, Term]]
 
 
 class SmtEncoder:
-    """Translates one model, in a Z3 context of its own."""
+    """Translates one model, in a Z3 context of its own.
 
-    def __init__(self, model: Model, sizes: Mapping[Domain, int] | None = None) -> None:
-        self.model, self.sizes = model, sizes
+    With ``has_unique_names``, no two enumerations have a value of the same name, which SMT-LIB would not distinguish.
+    """
+
+    def __init__(
+        self, model: Model, sizes: Mapping[Domain, int] | None = None, *, has_unique_names: bool = False
+    ) -> None:
+        self.model, self.sizes, self._has_unique_names = model, sizes, has_unique_names
         self.context = z3.Context()
         # Only fields keep their names; all other symbols begin with "?".
         self.now, self.delta, self.expired = (z3.Real(f"?{name}", self.context) for name in ("now", "delta", "over"))
@@ -91,7 +96,9 @@ class SmtEncoder:
                 return self._domain(domain)
             case Enum(values=values):
                 if type_ not in self._sorts:
-                    self._sorts[type_] = z3.EnumSort(f"?enum {len(self._sorts)}", list(values), self.context)
+                    name = f"?enum {len(self._sorts)}"
+                    prefix = f"{name} " if self._has_unique_names else ""
+                    self._sorts[type_] = z3.EnumSort(name, [prefix + value for value in values], self.context)
                 return self._sorts[type_][0]
 
     def none(self, domain: Domain) -> Term:

@@ -5,12 +5,21 @@ from dataclasses import dataclass
 
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.proof.counterexample import render
-from model_check.proof.induction import Obligation
+from model_check.proof.induction import Obligation, ProofVerdict
+from model_check.proof.invariants import INVARIANTS
 from model_check.proof.theorem import ASSUMPTIONS
 from model_check.report.outcome import Verdict
 
 CLAIMED = {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
 ASSUMED = {assumption.name: assumption.sentence for assumption in ASSUMPTIONS}
+SENTENCES = CLAIMED | {invariant.name: invariant.sentence for invariant in INVARIANTS}
+
+
+def describe_obligation(obligation: Obligation) -> str:
+    """Return the result of an obligation; unless it is proved, with the meaning of its invariant."""
+    if obligation.verdict is ProofVerdict.PROVED or obligation.invariant not in SENTENCES:
+        return str(obligation)
+    return f"{obligation.invariant} is not proved: {SENTENCES[obligation.invariant]}\n{obligation}"
 
 
 @dataclass(frozen=True)
@@ -29,7 +38,7 @@ class ProofSummary:
     @property
     def verdict(self) -> Verdict:
         if self.counts["refuted"]:
-            return Verdict.SAFETY
+            return Verdict.NOT_PROVED
         return Verdict.BROKEN if self.counts["unknown"] else Verdict.PASSED
 
     def __str__(self) -> str:

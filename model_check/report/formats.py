@@ -21,10 +21,21 @@ Metadata: TypeAlias = Mapping[str, Mapping[str, Figure]]
 """Facts about the whole run, by section title: versions, constants ..."""
 
 SCHEMA_VERSION = 2
-"""Version of the JSON format, whose keys are the fields of the records. Any change but a new key needs a new number."""
+"""Version of the JSON format, whose keys are the fields of the records. Only new keys and values keep the number."""
 
-VERDICT_LABELS = {Verdict.PASSED: "ok", Verdict.SAFETY: "FAILED", Verdict.LIVENESS: "FAILED", Verdict.BROKEN: "BROKEN"}
-VERDICT_KINDS = {Verdict.SAFETY: "safety", Verdict.LIVENESS: "liveness", Verdict.BROKEN: "could not be carried out"}
+VERDICT_LABELS = {
+    Verdict.PASSED: "ok",
+    Verdict.SAFETY: "FAILED",
+    Verdict.LIVENESS: "FAILED",
+    Verdict.NOT_PROVED: "FAILED",
+    Verdict.BROKEN: "BROKEN",
+}
+VERDICT_KINDS = {
+    Verdict.SAFETY: "safety",
+    Verdict.LIVENESS: "liveness",
+    Verdict.NOT_PROVED: "not proved",
+    Verdict.BROKEN: "could not be carried out",
+}
 CYCLE_HEADING = "then these steps repeat for ever:"
 """Line above the steps of a cycle."""
 MAX_NAME_WIDTH = 52
@@ -225,7 +236,7 @@ def _counts(checks: Sequence[Check]) -> dict[str, str]:
     verdicts = [check.verdict for check in checks]
     return {
         "tests": str(len(checks)),
-        "failures": str(sum(verdict in (Verdict.SAFETY, Verdict.LIVENESS) for verdict in verdicts)),
+        "failures": str(sum(verdict not in (Verdict.PASSED, Verdict.BROKEN) for verdict in verdicts)),
         "errors": str(verdicts.count(Verdict.BROKEN)),
         "skipped": "0",
         "time": f"{sum(check.seconds for check in checks):.3f}",

@@ -16,6 +16,8 @@ class Verdict(IntEnum):
     PASSED = 0
     SAFETY = 12
     LIVENESS = 13
+    NOT_PROVED = 4
+    """The proof fails or does not cover the tables, but no run is known that violates a property."""
     BROKEN = 3
     """The check itself could not be carried out."""
 
@@ -74,7 +76,7 @@ class Check:
 
 
 def worst_verdict(checks: Iterable[Check]) -> Verdict:
-    """Return the most severe verdict: safety, then liveness, then checks that could not be carried out."""
-    order = (Verdict.SAFETY, Verdict.LIVENESS, Verdict.BROKEN)
+    """Return the most severe verdict: safety, liveness, a failed proof, then checks that could not be carried out."""
+    order = (Verdict.SAFETY, Verdict.LIVENESS, Verdict.NOT_PROVED, Verdict.BROKEN)
     verdicts = {check.verdict for check in checks}
     return next((verdict for verdict in order if verdict in verdicts), Verdict.PASSED)

@@ -44,7 +44,7 @@ def test_each_weakness_of_pmxcfs_breaks_a_property(weakness: Weakness) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("weakness", Weakness, ids=lambda weakness: weakness.name)
 def test_each_weakness_refutes_the_proof(weakness: Weakness) -> None:
-    assert prove_pmxcfs(weakness).verdict is Verdict.SAFETY
+    assert prove_pmxcfs(weakness).verdict is Verdict.NOT_PROVED
 
 
 @pytest.mark.slow

@@ -76,4 +76,4 @@ def test_each_precaution_is_needed(name: str) -> None:
     tables = {**TABLES, "replica": WEAKENED[name]}
     (violation,) = explore_replica(tables).violations
     assert violation.property in {NO_OUTDATED_PROMOTION.name, NO_SPLIT_BRAIN.name}
-    assert prove_replica(tables).verdict is Verdict.SAFETY
+    assert prove_replica(tables).verdict is Verdict.NOT_PROVED

@@ -90,7 +90,7 @@ def infinite_model() -> Model:
 def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest.MonkeyPatch) -> None:
     use_model(monkeypatch, switch_model)
     result = run("--quiet")
-    assert result.exit_code == 12
+    assert result.exit_code == 4
     assert "turn preserves off: refuted (" in result.stdout
     assert "\n  after  on: False -> True\n" in result.stdout
     assert "So the following always holds" not in result.stdout

@@ -1,0 +1,57 @@
+"""cvc5 reads the exported obligations, and confirms only those that hold."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.protocol.catalog import TABLES
+from model_check.proof.induction import ProofVerdict
+from model_check.proof.smtlib import SmtLibWriter
+from model_check.proof.theorem import make_prover
+from tools import confirm_proof
+
+
+def confirm(directory: Path) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, confirm_proof.__file__, str(directory)]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.thorough
+def test_each_obligation_of_a_row_is_confirmed(tmp_path: Path) -> None:
+    answer = CliRunner().invoke(main, ["protocol", "prove", "lrm.wait.take_lock", "--json", "--smtlib", str(tmp_path)])
+    count = json.loads(answer.stdout)["proved"]
+    done = confirm(tmp_path)
+    assert done.stdout.endswith(f" confirms {count} of {count} obligations\n")
+    assert done.returncode == 0
+
+
+@pytest.mark.thorough
+def test_broken_table_is_refuted_although_its_proof_is_claimed(tmp_path: Path) -> None:
+    row = replace(TABLES["lrm"].by_id["lrm.lost.release"], given=())
+    prover = make_prover([row.id], tables=lambda: {**TABLES, "lrm": TABLES["lrm"].replace_rows({row.id: row})})
+    refuted = next(each for each in prover.prove(invariants=["LateRequestsChecked"]) if each.counterexample)
+    SmtLibWriter(prover, tmp_path).write(replace(refuted, verdict=ProofVerdict.PROVED, used=(refuted.invariant,)))
+    done = confirm(tmp_path)
+    assert (done.returncode, done.stdout.split()[1]) == (1, "sat")
+
+
+def test_missing_and_invalid_files_confirm_nothing(tmp_path: Path) -> None:
+    assert confirm(tmp_path).returncode == 2
+    (tmp_path / "empty.smt2").touch()
+    (tmp_path / "invalid.smt2").write_text("(set-logic ALL)(assert undeclared)(check-sat)")
+    assert "confirms 0 of 2" in confirm(tmp_path).stdout
+
+
+def test_export_is_not_mixed_with_other_files(tmp_path: Path) -> None:
+    (tmp_path / "earlier.smt2").touch()
+    answer = CliRunner().invoke(main, ["protocol", "prove", "--smtlib", str(tmp_path)])
+    assert answer.exit_code == 2
+    assert "is not empty" in answer.output

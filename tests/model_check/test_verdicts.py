@@ -1,0 +1,97 @@
+"""No "proved" for a change that the model leaves out, and no "violated" without a run."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.cli import main
+from hacore.protocol.catalog import TABLES, export
+from hacore.protocol.table import Table
+from hacore.protocol.tables import FENCED
+from hacore.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
+from model_check.checks.proof import search_violation, summarise_proof
+from model_check.checks.table_loader import load_tables
+from model_check.checks.unmodelled_rows import check_unmodelled_rows
+from model_check.mutants.configs import CONFIGS_BY_NAME
+from model_check.proof.invariants import INVARIANTS
+from model_check.proof.theorem import make_prover
+from model_check.report.outcome import Verdict
+
+SERVICE = TABLES["service"]
+
+
+def change_row(row_id: str, **changes: Any) -> Mapping[str, Table]:
+    table = TABLES[row_id.partition(".")[0]]
+    return {**TABLES, table.name: table.replace_rows({row_id: replace(table.by_id[row_id], **changes)})}
+
+
+def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
+    path = directory / "tables.json"
+    path.write_text(json.dumps({name: export(table) for name, table in tables.items()}))
+    return path
+
+
+@pytest.mark.parametrize(
+    ("tables", "named"),
+    [
+        (change_row("service.new.node_off", guard=FOLLOWED & NODE_LOST), "service.new.node_off"),
+        (change_row("service.fence.fenced", guard=FENCED | FOLLOWED), "service.fence.fenced"),
+        (change_row("service.started.follow", do=()), "service.started.follow"),
+        ({**TABLES, "service": SERVICE.replace_rows({"service.new.balance": ()})}, "service.new.node_off"),
+        ({**TABLES, "service": SERVICE.replace_rows({"service.stopped.follow": ()})}, "service.stopped.follow"),
+    ],
+)
+def test_change_outside_the_model_is_not_proved(tables: Mapping[str, Table], named: str) -> None:
+    check = check_unmodelled_rows(tables)
+    assert check.verdict is Verdict.NOT_PROVED
+    assert f" {named}: " in check.problem
+
+
+def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
+    narrowed = change_row("service.new.balance", guard=SERVICE.by_id["service.new.balance"].guard & ~MOVE_PAUSED)
+    for tables in (
+        TABLES,
+        change_row("service.new.node_off", why="new"),
+        load_tables(write_tables(narrowed, tmp_path)),
+    ):
+        assert check_unmodelled_rows(tables).problem == ""
+
+
+@pytest.mark.thorough
+def test_command_claims_no_proof_of_a_recovery_without_a_power_off(tmp_path: Path) -> None:
+    path = write_tables(change_row("service.new.node_off", guard=FOLLOWED & NODE_LOST), tmp_path)
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "-q", "--only", "prove", "--tables", str(path)])
+    assert answer.exit_code == 4, answer.output
+    assert "service.new.node_off" in answer.output
+    assert "Proved" not in answer.output
+
+
+@pytest.mark.thorough
+def test_failed_induction_is_a_violation_only_with_a_run() -> None:
+    tables = change_row("lrm.lost.release", given=())
+    invariant = next(each for each in INVARIANTS if each.name == "LateRequestsChecked")
+    proof = make_prover(["lrm.lost.release"], tables=lambda: tables).prove(invariants=[invariant.name])
+    check = summarise_proof(proof, "invariants", "", {})
+    assert invariant.sentence in check.problem
+
+    without_run = search_violation(check, tables, [CONFIGS_BY_NAME["one emptied"]], print)
+    assert (without_run.verdict, without_run.violations) == (Verdict.NOT_PROVED, ())
+
+    with_run = search_violation(check, tables, [CONFIGS_BY_NAME["one isolated, late"]], print)
+    assert (with_run.verdict, with_run.violations[0].property) == (Verdict.SAFETY, "FenceBeforeRecover")
+    assert any("CHANGED" in step.sentence for step in with_run.violations[0].steps)
+
+
+@pytest.mark.slow
+def test_command_searches_for_the_run(tmp_path: Path) -> None:
+    path = write_tables(change_row("lrm.lost.release", given=()), tmp_path)
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--only", "prove", "--tables", str(path)])
+    assert answer.exit_code == 12, answer.output
+    assert "Consequence: " in answer.output
