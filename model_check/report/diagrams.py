@@ -80,7 +80,7 @@ def _mark_node(group: Element, table: Table) -> None:
     if state is not None:
         group.attrib |= {"data-state": f"{table.name}/{state.name}"}
         _set_title(group, f"{state.name}: {state.sentence}")
-        _mark_labels(group, [row for row in table.by_state[state.name] if row.target == state.name])
+        _mark_labels(group, table.by_state[state.name])
 
 
 def _mark_edge(group: Element, table: Table, drawn_as: Mapping[str, str]) -> None:

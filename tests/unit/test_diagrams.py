@@ -204,6 +204,17 @@ def test_large_table_is_an_overview_and_details(tmp_path: Path) -> None:
     assert 'xlink:href="room.shut.svg"' in (tmp_path / "room.svg").read_text()
 
 
+def test_main_path_has_only_its_rows_and_follows_the_table() -> None:
+    table = TABLES["service"]
+    source = dot.dot_sources(table)["service.main_path"]
+    assert {row.id for row in table.rows if f"{row.id}: " in source} == set(dot.MAIN_PATH)
+    assert "fence -> recovery" in source
+    assert "freeze" not in source
+    changed = change_row(table, table.rows.index(table.by_id["service.fence.fenced"]), target="freeze")
+    assert "fence -> freeze" in dot.dot_sources(changed)["service.main_path"]
+    assert "(service.main_path.svg)" in render.table_page(table)
+
+
 def test_bar_in_a_guard_does_not_end_its_cell() -> None:
     (line,) = (line for line in render.table_page(ROOM).splitlines() if "`room.shut.air`" in line)
     assert line == r"|  | 2 | `room.shut.air` | `HOT \| RAIN` | `opening` |  |  |  | air is needed |"
@@ -285,6 +296,17 @@ def test_text_stays_in_its_box_and_apart_from_other_text(path: Path) -> None:
             assert end < right, text.text
             assert start >= ends_by_line.get(text.attrib["y"], left) - 0.1, f"{text.text} overlaps the text before it"
             ends_by_line[text.attrib["y"]] = end
+
+
+@pytest.mark.parametrize(
+    "path", sorted([*ROOT.glob("diagrams/*.svg"), *ROOT.glob("docs/*.svg")]), ids=lambda path: path.stem
+)
+def test_no_text_is_under_9_pixels_at_a_width_of_880(path: Path) -> None:
+    svg = path.read_text()
+    assert set(re.findall(r"scale\((.*?)\)", svg)) <= {"1 1"}
+    width = float(ElementTree.fromstring(svg).attrib["viewBox"].split()[2])
+    smallest = min(float(size) for size in re.findall(r'font(?:-size)?(?:="|: )([\d.]+)', svg))
+    assert smallest * min(1, 880 / width) >= 9
 
 
 def test_svg_names_its_source_and_not_its_renderer(diagrams_dir: Path) -> None:

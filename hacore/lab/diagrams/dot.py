@@ -5,6 +5,8 @@ them, with its phases and the rows that leave it; states of other diagrams are g
 takes effect, a dashed line ends the round, and the number before a row is its place in the order in which the rows of a
 state are tried. The same table always gives the same text.
 
+On a page that is 880 pixels wide, no text may be smaller than 9 pixels; a test measures that.
+
 A story only chooses rows, and describes them in a sentence. States, guards and effects come from the tables, and a test
 finds the rows of each story, in this order, in a simulated run.
 """
@@ -13,7 +15,6 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Container, Iterable, Mapping, Sequence
-from graphlib import CycleError, TopologicalSorter
 from html import escape
 from itertools import pairwise
 from typing import NamedTuple, TypeAlias
@@ -100,6 +101,19 @@ STORIES = (
     ),
 )
 
+MAIN_PATH = (
+    "service.new.start",
+    "service.started.lost",
+    "service.fence.fenced",
+    "service.recovery.start",
+    "service.started.relocate",
+    "service.relocate.done",
+    "service.started.stop",
+    "service.request_stop.done",
+    "service.stopped.start",
+    "service.request_start.start",
+)
+"""The rows to read first. Their states and targets come from the table."""
 
 GENERATED_NOTICE = "Generated from hacore/protocol by `hacore protocol diagram`. Change the table, not this file."
 """In every file that is generated here."""
@@ -108,6 +122,12 @@ Edges: TypeAlias = dict[tuple[str, str], list[Row]]
 
 MAX_ROWS_PER_DIAGRAM = 24
 """A table with more rows than this is drawn in several pictures."""
+MAX_LABELLED_EDGES, MAX_OVERVIEW_EDGES = 11, 20
+"""With more edges between its states, a picture of rows or an overview is crowded: too wide in the usual layout."""
+LARGE_PT = "13"
+"""The size of text in a crowded overview, which a page scales down."""
+MAX_TARGETS_ABREAST = 2
+"""In a crowded picture, further targets of a state are drawn lower."""
 
 DECISION = "decision"
 COLOURS = {
@@ -131,16 +151,20 @@ NOTES = (
     "'!': its effect. Dashed, or 'ends': ends the round. Double border: final state.",
     "Grey: part of another diagram.",
 )
+CROWDED_NOTES = ("A box lists the rows of its state, and an edge their numbers. All other rows stay.", *NOTES)
 OVERVIEW_NOTES = (
     "An edge names its rows.",
     "Each state has its own diagram. Dashed: all rows end the round. Double border: final.",
 )
+MAIN_PATH_NOTES = ("Start, stop, move and failover. An edge names its row. All other rows and states are left out.",)
 STORY_NOTES = ("A box is a row that fires, with its guard and its effect ('!'). Edges name the states.",)
 GREY, LIGHT, PALE = "#777777", "#cccccc", "#f5f5f2"
 FONT = "Courier"
 """The layout's font. All fixed-width fonts are about equally wide, so text fits whichever of them displays it."""
 LABEL_WIDTH, NODE_WIDTH, STORY_WIDTH = 30, 30, 28
 """Characters per line, in the labels of edges, states and steps. Three steps side by side fit into 880 pixels."""
+PLACES_WIDTH = 8
+"""Characters per line, in a label that has only the numbers of rows."""
 
 
 def dot_sources(table: Table) -> dict[str, str]:
@@ -152,7 +176,13 @@ def dot_sources(table: Table) -> dict[str, str]:
         for shown, states in group_states(table).items()
         if any(table.by_state[state.name] for state in states)
     }
-    return {table.name: _overview_diagram(table, set(details)), **details}
+    main = {f"{table.name}.main_path": _main_path_diagram(table)} if has_main_path(table) else {}
+    return {table.name: _overview_diagram(table, set(details)), **main, **details}
+
+
+def has_main_path(table: Table) -> bool:
+    """Whether the table has a picture of its main path."""
+    return any(row in table.by_id for row in MAIN_PATH)
 
 
 def story_source(story: Story, tables: Mapping[str, Table]) -> str:
@@ -201,9 +231,11 @@ def short_id(table: Table, row: Row) -> str:
 
 
 def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
-    """States with all rows that leave them. Each edge out of the picture has a stub of its own, to keep it short."""
+    """States with all rows that leave them."""
     inside = {state.name for state in states}
     edges = _group_edges(row for row in table.rows if row.state in inside)
+    if _is_crowded(edges):
+        return _crowded_diagram(table, name, states, edges)
     graph = _new_graph(name, NOTES, edges)
     if table.initial in inside:
         _add_start(graph, table.initial)
@@ -218,26 +250,64 @@ def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
                     part, state, _describe_entries(table, state, inside), _format_rows(table, loop) if loop else ""
                 )
     for (source, target), rows in edges.items():
-        end = target if target in inside else f"{source} to {target}"
-        if end != target:
-            graph.node(end, target, color=GREY, fontcolor=GREY, style="rounded", fontsize="10")
-        _add_edge(graph, source, end, rows, _format_rows(table, rows))
+        _add_edge(graph, source, _add_end(graph, source, target, inside), rows, _format_rows(table, rows))
+    return str(graph.source)
+
+
+def _crowded_diagram(table: Table, name: str, states: Sequence[State], edges: Edges) -> str:
+    """States with their rows in their boxes, where rows add to the picture's height instead of its width."""
+    inside = {state.name for state in states}
+    graph = _new_graph(name, CROWDED_NOTES, edges)
+    graph.attr(ranksep="0.25", nodesep="0.15")
+    graph.attr("node", fontsize="9", margin="0.04")
+    if table.initial in inside:
+        _add_start(graph, table.initial)
+    for state in states:
+        rows = table.by_state[state.name]
+        _add_node(graph, state, _describe_entries(table, state, inside), _format_rows(table, rows) if rows else "")
+        for index, ((source, target), shared) in enumerate(_group_edges(rows).items()):
+            places = ", ".join(str(rows.index(row) + 1) for row in shared)
+            label = _format_paragraphs([textwrap.wrap(places, PLACES_WIDTH)])
+            end = _add_end(graph, source, target, inside)
+            _add_edge(graph, source, end, shared, label, minlen=str(1 + index // MAX_TARGETS_ABREAST))
+    return str(graph.source)
+
+
+def _main_path_diagram(table: Table) -> str:
+    """Only the rows of ``MAIN_PATH``, and their states."""
+    edges = _group_edges(row for row in table.rows if row.id in MAIN_PATH)
+    graph = _new_graph(f"{table.name}: the main path", MAIN_PATH_NOTES, edges)
+    _add_start(graph, table.initial)
+    for state in table.states:
+        if any(state.name in ends for ends in edges):
+            _add_node(graph, state, "")
+    for (source, target), rows in edges.items():
+        _add_edge(graph, source, target, rows, _format_row_names(rows))
     return str(graph.source)
 
 
 def _overview_diagram(table: Table, details: Container[str]) -> str:
-    """The states that operators see, and the rows that lead from one to another."""
+    """The states that operators see, and the rows that lead from one to another. If crowded, only their names."""
     seen = {state.name: state.public_name for state in table.states}
     edges = _group_edges((row for row in table.rows if seen[row.state] != seen[row.target]), seen)
-    graph = _new_graph(f"{table.name}: what operators see", OVERVIEW_NOTES, edges)
+    title = f"{table.name}: what operators see"
+    crowded = len(edges) > MAX_OVERVIEW_EDGES
+    graph = _new_graph(title, OVERVIEW_NOTES, edges)
+    if crowded:
+        graph.attr(nodesep="0.1", label=_heading(title, OVERVIEW_NOTES, edges, LARGE_PT), fontsize=LARGE_PT)
+        graph.attr("node", fontsize=LARGE_PT)
+        graph.attr("edge", fontsize=LARGE_PT)
     _add_start(graph, seen[table.initial])
     for shown, states in group_states(table).items():
         link = f"{table.name}.{shown}"
-        phases = f"{len(states)} phases" if len(states) > 1 else ""
-        _add_node(graph, table.states_by_name[shown], phases, "", **({"URL": f"{link}.svg"} if link in details else {}))
+        more = {"URL": f"{link}.svg"} if link in details else {}
+        state = table.states_by_name[shown]
+        if crowded:
+            _add_box(graph, state, f"<b>{shown}</b>", tooltip=state.sentence, **more)
+        else:
+            _add_node(graph, state, f"{len(states)} phases" if len(states) > 1 else "", "", **more)
     for (source, target), rows in edges.items():
-        names = dict.fromkeys(row.id.rpartition(".")[2] for row in rows)
-        _add_edge(graph, source, target, rows, _format_paragraphs([names]))
+        _add_edge(graph, source, target, rows, _format_row_names(rows))
     return str(graph.source)
 
 
@@ -250,17 +320,14 @@ def _group_edges(rows: Iterable[Row], shown_names: Mapping[str, str] | None = No
     return edges
 
 
-def _has_cycle(edges: Edges) -> bool:
-    """Whether some state can be left and entered again."""
-    sorter: TopologicalSorter[str] = TopologicalSorter()
-    for source, target in edges:
-        if source != target:
-            sorter.add(target, source)
-    try:
-        sorter.prepare()
-    except CycleError:
-        return True
-    return False
+def _is_crowded(edges: Edges) -> bool:
+    """Whether a picture would be too wide with its rows beside its edges."""
+    return not _is_fan(edges) and sum(source != target for source, target in edges) > MAX_LABELLED_EDGES
+
+
+def _is_fan(edges: Edges) -> bool:
+    """Whether all edges leave one state."""
+    return len({source for source, _ in edges}) <= 1
 
 
 def _describe_entries(table: Table, state: State, inside: Container[str]) -> str:
@@ -273,21 +340,21 @@ def _describe_entries(table: Table, state: State, inside: Container[str]) -> str
 
 
 def _new_graph(title: str, notes: Iterable[str], edges: Edges) -> graphviz.Digraph:
-    """An empty picture. Cycles are read from top to bottom; without them, from left to right takes less room."""
+    """An empty picture. It grows downwards: a fan is read from left to right, all others from top to bottom."""
     graph = graphviz.Digraph(title, comment=GENERATED_NOTICE)
-    kinds = {effect_kind(row) for rows in edges.values() for row in rows}
-    direction = {"rankdir": "TB", "nodesep": "0.2"} if _has_cycle(edges) else {"rankdir": "LR", "nodesep": "0.3"}
+    direction = {"rankdir": "LR", "nodesep": "0.3"} if _is_fan(edges) else {"rankdir": "TB", "nodesep": "0.2"}
     graph.attr(**direction, ranksep="0.5", bgcolor="white")
-    graph.attr(label=_heading(title, notes, kinds), labelloc="t", labeljust="l", fontname=FONT, fontsize="11")
+    graph.attr(label=_heading(title, notes, edges), labelloc="t", labeljust="l", fontname=FONT, fontsize="11")
     graph.attr("node", shape="box", style="rounded,filled", fillcolor="white", fontname=FONT, fontsize="11")
     graph.attr("edge", fontname=FONT, fontsize="10", arrowsize="0.7")
     return graph
 
 
-def _heading(title: str, notes: Iterable[str], kinds: Container[str]) -> str:
+def _heading(title: str, notes: Iterable[str], edges: Edges, notes_pt: str = "9") -> str:
     """What the picture shows, and what its colours and signs mean."""
+    kinds = {effect_kind(row) for rows in edges.values() for row in rows}
     colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
-    grey = (f'<font point-size="9" color="{GREY}">{escape(note)}</font>' for note in notes)
+    grey = (f'<font point-size="{notes_pt}" color="{GREY}">{escape(note)}</font>' for note in notes)
     lines = (f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours), *grey)
     return f"<{_format_lines(filter(None, lines), 'left')}>"
 
@@ -297,20 +364,33 @@ def _add_start(graph: graphviz.Digraph, initial: str) -> None:
     graph.edge("start", initial)
 
 
-def _add_node(graph: graphviz.Digraph, state: State, note: str, loop: str = "", **more: str) -> None:
-    """A state's box. It contains the labels of rows that lead back to it: beside a loop, edges would cross them."""
+def _add_node(graph: graphviz.Digraph, state: State, note: str, rows: str = "", **more: str) -> None:
+    """A state's box. ``rows`` has at least the rows that lead back to it: beside a loop, edges would cross them."""
     notes = [escape(line) for line in textwrap.wrap(state.sentence, NODE_WIDTH)]
     notes += [f"<i>{escape(line)}</i>" for line in textwrap.wrap(note, NODE_WIDTH)]
     grey = [f'<font point-size="9" color="{GREY}">{line}</font>' for line in notes]
     label = _format_lines([f"<b>{state.name}</b>", *grey])
-    if loop:
-        rows = f"<tr><td>{label}</td></tr><hr/><tr><td>{loop}</td></tr>"
-        label = f'<table border="0" cellspacing="0" cellpadding="2">{rows}</table>'
+    if rows:
+        cells = f"<tr><td>{label}</td></tr><hr/><tr><td>{rows}</td></tr>"
+        label = f'<table border="0" cellspacing="0" cellpadding="2">{cells}</table>'
+    _add_box(graph, state, label, **more)
+
+
+def _add_box(graph: graphviz.Digraph, state: State, label: str, **more: str) -> None:
     peripheries = "2" if state.final else "1"
     graph.node(state.name, f"<{label}>", peripheries=peripheries, **more)
 
 
-def _add_edge(graph: graphviz.Digraph, source: str, target: str, rows: Sequence[Row], label: str) -> None:
+def _add_end(graph: graphviz.Digraph, source: str, target: str, inside: Container[str]) -> str:
+    """Return the node at which an edge ends. Each edge out of the picture gets a stub of its own, to keep it short."""
+    if target in inside:
+        return target
+    stub = f"{source} to {target}"
+    graph.node(stub, target, color=GREY, fontcolor=GREY, style="rounded", fontsize="10")
+    return stub
+
+
+def _add_edge(graph: graphviz.Digraph, source: str, target: str, rows: Sequence[Row], label: str, **more: str) -> None:
     """One edge for all rows between two states; a loop is light, because most loops only wait."""
     strongest = max((effect_kind(row) for row in rows), key=list(COLOURS).index)
     graph.edge(
@@ -320,6 +400,7 @@ def _add_edge(graph: graphviz.Digraph, source: str, target: str, rows: Sequence[
         color=COLOURS[strongest] + ("60" if source == target else ""),
         style="dashed" if all(row.ends_round for row in rows) else "solid",
         tooltip="\n".join(f"{row.id}: {row.guard}" for row in rows),
+        **more,
     )
 
 
@@ -335,8 +416,13 @@ def _format_paragraphs(paragraphs: Iterable[Iterable[str]]) -> str:
     return f'<table border="0" cellspacing="4" cellpadding="0">{"".join(cells)}</table>'
 
 
+def _format_row_names(rows: Iterable[Row]) -> str:
+    """The last part of each row's id."""
+    return _format_paragraphs([dict.fromkeys(row.id.rpartition(".")[2] for row in rows)])
+
+
 def _format_rows(table: Table, rows: Sequence[Row]) -> str:
-    """The rows that share an edge: the place and id of each, its guard, its effect."""
+    """The rows that share an edge or a box: the place and id of each, its guard, its effect."""
     mixed = any(row.ends_round for row in rows) and not all(row.ends_round for row in rows)
     return _format_paragraphs(_row_lines(table, row, mixed and row.ends_round) for row in rows)
 

@@ -33,6 +33,7 @@ def table_page(table: Table) -> str:
             "",
             table.theory.strip(),
             "",
+            *_main_path_section(table),
             f"![{table.name}]({table.name}.svg)",
             "",
             "## States",
@@ -59,6 +60,11 @@ def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
     listing = markdown_table(("table", "", "states", "rows"), rows)
     pictures = (f"## {story.title}\n\n![{story.title}](story.{story.name}.svg)\n" for story in stories)
     return "\n".join((HEADER, "# Tables", "", text, "", *listing, *pictures))
+
+
+def _main_path_section(table: Table) -> Iterator[str]:
+    if dot.has_main_path(table):
+        yield from (f"![{table.name}: the main path]({table.name}.main_path.svg)", "")
 
 
 def _states_section(table: Table) -> Iterator[str]:

@@ -45,7 +45,8 @@ export class Diagram {
   }
 
   #centre() {
-    const target = this.element.querySelector(".current") ?? this.element.querySelector(".fired");
+    // The name of the state, because its box may be higher than the view.
+    const target = this.element.querySelector(".current text") ?? this.element.querySelector(".fired");
     if (target) centre(this.element, target);
   }
 }
