@@ -7,6 +7,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial, wraps
+from os import PathLike
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,9 @@ import click
 
 from hacore.documents.checks import Check
 from hacore.protocol.durations import PRESETS
+from hacore.shared_data import find_shared
 
+_SHIPPED_TABLES = (Path("docs/examples"), Path("spec/releases"))
 _SECONDS = click.FloatRange(0)
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
@@ -149,8 +152,19 @@ def _require_tables(_: click.Context, __: click.Parameter, path: Path | None) ->
     return path
 
 
+class _TablesPath(click.Path):
+    """A file. The paths that the docs give for hacore's examples and releases work in any directory."""
+
+    def convert(self, value: str | PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = Path(value)
+        if path.parent in _SHIPPED_TABLES and not path.exists():
+            shipped = find_shared("spec").parent / path
+            value = shipped.resolve() if shipped.exists() else value
+        return super().convert(value, param, ctx)
+
+
 tables_option = partial(
-    click.option, type=click.Path(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
+    click.option, type=_TablesPath(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
 )
 """Declares an option whose value is a file with valid tables."""
 

@@ -69,6 +69,18 @@ def test_command(run_installed: Run, name: str) -> None:
     assert part in run_installed(words)
 
 
+def test_example_that_breaks_a_rule(run_installed: Run) -> None:
+    """The command of docs/verification.md."""
+    assert "so it runs twice" in " ".join(
+        run_installed("protocol check --quick --tables docs/examples/no_fencing.py", exit_code=12).split()
+    )
+
+
+@pytest.mark.parametrize("path", ["docs/examples/early_active.py", "spec/releases/0.1.0.json"])
+def test_other_tables_of_the_docs_are_installed(run_installed: Run, path: str) -> None:
+    assert "1 checks, 0 failed" in run_installed(f"protocol check --quick --only lint --tables {path}")
+
+
 def test_coverage_needs_no_scenarios_of_a_checkout(run_installed: Run) -> None:
     assert "rows" in run_installed("protocol coverage")
 
