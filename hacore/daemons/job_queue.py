@@ -300,7 +300,10 @@ class JobQueue:
             if outcome.code == EXIT_NOTICE:
                 self.workers.record_notice(outcome.sid, now_s)
                 continue
-            job = self.workers.running.pop(outcome.sid)
+            job = self.workers.running.get(outcome.sid)
+            if job is None or job.request_id != outcome.request_id:
+                continue  # an exception has interrupted the spawn of its worker, or an earlier call of this method
+            del self.workers.running[outcome.sid]
             self.changes.record_problem(job, outcome, duties)
             self.changes.record_lock(outcome, duties)
             self.retries.record_outcome(outcome, now_s)
@@ -468,6 +471,11 @@ class JobQueue:
         """Choose the ready job, with those that can be spawned together with it."""
         self.chosen_job = self.backlog.ready_job
         self.further_jobs = self.backlog.list_batch(self.workers.count_free_starts(duties))
+
+    def forget_chosen(self) -> None:
+        """Forget the jobs that were chosen but not spawned; they are selected again if they are still due."""
+        self.chosen_job, self.further_jobs = None, []
+        self.workers.forget_unstarted()
 
     def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
         """Mark the chosen job as running, and return it."""

@@ -309,7 +309,7 @@ class Lrm(Daemon):
         self.publication.is_release_published = False
         self.kill.is_nothing_left = False
         self.round.was_interrupted = True
-        self.jobs.workers.forget_unstarted()
+        self.jobs.forget_chosen()
         where = traceback.extract_tb(problem.__traceback__)[-1]
         text = f"{problem!r} in {where.name}, {where.filename}:{where.lineno}"
         if text != self._reported_exception:
