@@ -106,7 +106,7 @@ def check(
         from model_check.report import formats
         from model_check.report.html_page import as_html
         from model_check.report.narration import abridge
-        from model_check.report.outcome import Verdict, worst_verdict
+        from model_check.report.outcome import worst_verdict
     tables = TableSource(path)
     old = TableSource(before) if before else None
     chosen = Level(level or "default")
@@ -122,11 +122,7 @@ def check(
             if not as_json and (result.verdict or not quiet):
                 shown = replace(result, violations=tuple(map(abridge, result.violations)))
                 print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
-            if result.verdict is Verdict.SAFETY or (result.verdict and result.violations):
-                ending = "; stopped at the first counterexample (--html and --json have all its steps)"
-                break
-            if result.verdict is Verdict.NOT_PROVED:
-                ending = "; stopped at the first failed proof"
+            if ending := formats.describe_early_end(result):
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
     if before:

@@ -71,6 +71,13 @@ def format_summary(checks: Sequence[Check]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
+def describe_early_end(check: Check) -> str:
+    """Return why no further checks follow this one, as the end of the summary line; "" if they do."""
+    if check.verdict is Verdict.SAFETY or (check.verdict and check.violations):
+        return "; stopped at the first counterexample (--html and --json have all its steps)"
+    return "; stopped at the first failed proof" if check.verdict is Verdict.NOT_PROVED else ""
+
+
 def format_figures(check: Check) -> list[str]:
     """Format each figure with its name."""
     return [format_figure(name, value) for name, value in check.figures.items()]
