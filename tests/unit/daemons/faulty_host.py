@@ -4,7 +4,7 @@ The host also plays the rest of the cluster, as badly as the protocol permits. I
 requests, the stored documents and the true time: neither the daemon's state nor its formulas.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from hypothesis import HealthCheck, settings
@@ -64,7 +64,7 @@ def fault_lists(
     return st.lists(st.builds(Fault, at, st.sampled_from(events), st.sampled_from(pauses_s), st.booleans()), max_size=1)
 
 
-def run_random_histories(host: Callable[[], RuleBasedStateMachine]) -> None:
+def run_random_histories(host: type[RuleBasedStateMachine]) -> None:
     """Let Hypothesis search for a violation, with the number of examples of its profile."""
     options = settings(suppress_health_check=[HealthCheck.too_slow])
     run_state_machine_as_test(host, settings=options)
