@@ -80,6 +80,12 @@ def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdC
     assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000}").exit_code == 0
     cluster.net.drop_large_answers(0)
     assert "MTU" in next(check_store(tmp_path, "m0")).fix
+    add = f"add proc:second --node m0 --command {'x' * 2000}"
+    failed = run(tmp_path, add)
+    assert failed.exit_code == 1
+    assert "nothing was changed" in failed.output
+    cluster.net.heal()
+    assert run(tmp_path, add).exit_code == 0
 
 
 @pytest.mark.parametrize(("expiring", "subject"), [("member", "only"), ("client", "{}/client.pem")])
