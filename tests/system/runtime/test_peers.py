@@ -63,6 +63,11 @@ class Alpha:
         self.directory = PeerDirectory.of(snapshot)
         return bool(self.directory.keys.lease and self.directory.listeners)
 
+    def load_monitor_copy(self) -> PeerDirectory | None:
+        """Return the copy for monitors once it is complete. An earlier one may have the address without the key."""
+        copy = PeerDirectory.load(self.home / MONITOR_DIRECTORY)
+        return copy if copy.keys.ping and copy.listeners else None
+
     def deliver(self, message: PeerMessage, keys: PeerKeys | None = None) -> tuple[LeaseMessage, ...]:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
         with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
@@ -98,15 +103,14 @@ def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
 
 
 def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
-    wait_for(lambda: alpha.refresh() and PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
-    copy = PeerDirectory.load(alpha.home / MONITOR_DIRECTORY)
+    copy = wait_for(alpha.load_monitor_copy)
     assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
     assert wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
     assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
 
 
 def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
-    wait_for(lambda: alpha.refresh() and PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
+    wait_for(alpha.load_monitor_copy)
     for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
         (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
         assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "metrics").stdout.splitlines()
