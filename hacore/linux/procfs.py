@@ -114,6 +114,14 @@ def read_mounts(pid: int | str) -> list[Mount]:
     return [*_parse_mounts(read_file(f"/proc/{pid}/mountinfo") or b"")]
 
 
+def read_own_mounts() -> list[Mount]:
+    """Return the mount table of this process. Raises OSError if it cannot be read."""
+    mounts = read_mounts("self")
+    if not mounts:
+        raise OSError("cannot read the mount table")
+    return mounts
+
+
 @lru_cache(1)  # this process's own table is read for each service, and rarely changes
 def _parse_mounts(table: bytes) -> list[Mount]:
     mounts = []

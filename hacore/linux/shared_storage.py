@@ -53,9 +53,7 @@ class SharedStorage:
 
     def find(self) -> list[Storage]:
         """Return the writable file systems of all mount namespaces, then the disks. Raises OSError."""
-        own = procfs.read_mounts("self")
-        if not own:
-            raise OSError("cannot read the mount table")
+        own = procfs.read_own_mounts()
         mounts = [mount for _, table in procfs.read_mount_tables() for mount in table]
         found: dict[str, Storage] = {}
         for mount in filter(is_shared, mounts):

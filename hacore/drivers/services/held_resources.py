@@ -186,7 +186,7 @@ def _find_mounted_disk(directory: str) -> str:
 
 def _find_mount(source: str, directory: str) -> str:
     """Return where a network file system or bind mount is still mounted; "" if nowhere."""
-    own = procfs.read_mounts("self")
+    own = procfs.read_own_mounts()
     is_bind = source.startswith("/") and not source.startswith("//")
     if not is_bind and ":" not in source and "/" not in source:
         return ""  # tmpfs and the like exist on this machine only

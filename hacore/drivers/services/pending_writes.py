@@ -58,7 +58,7 @@ def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) 
     """Wait for rings, disks, file systems and connections, and return what is still pending."""
     # The order follows a write: a ring holds files and sockets open, and a disk may write to either of them.
     until_s = now_s() + TIMEOUT_S
-    mounts = procfs.read_mounts("self")
+    mounts = procfs.read_own_mounts()
     disks = list_raw_disks(mounts)
     can_see_rings = shared_storage.can_see_rings()
     have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)

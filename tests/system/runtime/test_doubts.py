@@ -158,6 +158,11 @@ def test_unreadable_mount_table_requires_a_reset(node: Node, monkeypatch: pytest
     assert not shared_storage.is_local("/")
 
 
+def test_writes_may_be_pending_if_the_mount_table_is_unreadable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(procfs, "read_mounts", lambda _: [])
+    assert "cannot read the mount table" in str(pending_writes.observe_storage("proc:it"))
+
+
 def test_disk_is_not_flushed_if_the_helper_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pending_writes, "list_raw_disks", lambda _: [shared_storage.RawDisk(tmp_path / "absent")])
     monkeypatch.setattr(pending_writes, "TIMEOUT_S", 0.0)

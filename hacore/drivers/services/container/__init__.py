@@ -443,7 +443,7 @@ def _read_variables(sid: str, config: Config) -> dict[str, str]:
 def _find_mounted(containers: list[Container]) -> str:
     """Return a volume that has a disk of its own. Unlike a file server, a disk must not be mounted on two nodes."""
     volumes = {volume for container in containers for volume in container.volumes}
-    mounts = procfs.read_mounts("self")
+    mounts = procfs.read_own_mounts()
     others = {mount.device for mount in mounts if mount.point not in volumes}
     return next(
         (mount.point for mount in mounts if mount.source.startswith("/dev/") and mount.device not in others), ""
