@@ -249,6 +249,9 @@ RECORD_HOME_NODE = Action(
     "RECORD_HOME_NODE", Scope.LOCAL, "The record holds the node in maintenance as the one to return to."
 )
 
+NODE_OFFLINE = ~NODE_ONLINE & ~IN_MAINTENANCE
+"""The node's heartbeat has stopped. The node counts as lost only after the offline delay."""
+
 LRM_GUARDS = LRM_ACTIVE & ~NODE_LOST
 """The LRM's mode is active and its node is not lost; otherwise the thawed service would be fenced at once."""
 
@@ -402,13 +405,7 @@ STARTED_ROWS = (
     follow_row("started"),
     Row("service.started.lost", "started", NODE_LOST, "fence"),
     Row("service.started.disarm", "started", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
-    Row(
-        "service.started.node_offline",
-        "started",
-        ~NODE_ONLINE & ~IN_MAINTENANCE,
-        "started",
-        why="it may come back in time",
-    ),
+    Row("service.started.node_offline", "started", NODE_OFFLINE, "started", why="it may come back in time"),
     Row("service.started.stop", "started", ~WANT_STARTED, "request_stop"),
     *move_command_rows("started"),
     Row("service.started.command_stop", "started", STOP_REQUESTED, "request_stop", do=(TAKE_COMMAND, WANT_STOP)),
@@ -507,7 +504,7 @@ STOP_ROWS = (
     Row(
         "service.stopped.disarm_lost",
         "stopped",
-        DISARMING & NODE_LOST & ~SERVICES_MAY_HAVE_MOVED,
+        DISARMING & (NODE_LOST | NODE_OFFLINE) & ~SERVICES_MAY_HAVE_MOVED,
         "stopped",
         why="a freeze would forget that it does not run, and no LRM would end that freeze",
     ),
