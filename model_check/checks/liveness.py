@@ -5,14 +5,17 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
+from model_check.cache import ResultCache
+from model_check.checks.known_explorations import explore_once
 from model_check.checks.safety import build_checked_model, config_figures, counterexamples
 from model_check.explore import explore
 from model_check.explore.fair_cycles import Lasso, find_lasso
 from model_check.language.ground import GroundModel
-from model_check.language.model import Expr, Model
+from model_check.language.model import Model
 from model_check.models import build_cluster_model
 from model_check.models.configs import QUICK_CONFIGS
 from model_check.models.fields import Dimensions
@@ -31,10 +34,18 @@ from model_check.report.outcome import Check, Verdict, Violation
 from model_check.report.steps import format_steps
 
 
-def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table]) -> Check:
+def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table], results: ResultCache | None = None) -> Check:
     """Check a liveness property. A violation is a fair run that ends in a cycle without the goal."""
+    search = StallSearch(prop, tables)
+    fair_steps = [(group.strong, [*map(group.instances, search.ground.instances)]) for group in search.fairness]
+    about = fair_steps, prop.name, describe_liveness(prop)
+    run = partial(_judge, search, prop, tables)
+    return explore_once(run, results, search.ground, (search.given, search.goal), *about)
+
+
+def _judge(search: StallSearch, prop: LivenessProperty, tables: Mapping[str, Table]) -> Check:
     begin = time.perf_counter()
-    result = find_stalled_run(prop, tables)
+    result = search.run()
     problem, verdict = "", Verdict.PASSED
     if not result.triggered:
         problem, verdict = "its precondition never holds", Verdict.BROKEN
@@ -74,22 +85,25 @@ class SearchResult:
     groups: int
 
 
-def find_stalled_run(
-    prop: LivenessProperty, tables: Mapping[str, Table], build_model: Callable[..., Model] = build_cluster_model
-) -> SearchResult:
-    """Search for a fair run that violates the property."""
-    model, dims = build_model(prop.config, tables), Dimensions.of(prop.config)
-    ground = GroundModel(model)
-    given, goal = (ground.encode_expr(formula(model.state(), dims)) for formula in (prop.given, prop.goal))
-    explored = explore(ground, invariants=(), sometimes={"triggered": ground.encode_expr(_trigger(prop, model, dims))})
-    fairness = [group for assumption in prop.assumptions for group in assumption.groups(ground, tables)]
-    lasso = find_lasso(ground, given, goal, fairness, exploration=explored)
-    return SearchResult(ground, lasso, explored.seen["triggered"], explored.distinct, len(fairness))
+class StallSearch:
+    """The search for a fair run that violates a property."""
 
+    def __init__(
+        self,
+        prop: LivenessProperty,
+        tables: Mapping[str, Table],
+        build_model: Callable[..., Model] = build_cluster_model,
+    ) -> None:
+        model, dims = build_model(prop.config, tables), Dimensions.of(prop.config)
+        self.ground = GroundModel(model)
+        self.given = self.ground.encode_expr(prop.given(model.state(), dims))
+        self.goal = self.ground.encode_expr(prop.goal(model.state(), dims))
+        self.fairness = [group for assumption in prop.assumptions for group in assumption.groups(self.ground, tables)]
 
-def _trigger(prop: LivenessProperty, model: Model, dims: Dimensions) -> Expr:
-    c = model.state()
-    return prop.given(c, dims) & ~prop.goal(c, dims)
+    def run(self) -> SearchResult:
+        explored = explore(self.ground, invariants=(), sometimes={"triggered": self.given & ~self.goal})
+        lasso = find_lasso(self.ground, self.given, self.goal, self.fairness, exploration=explored)
+        return SearchResult(self.ground, lasso, explored.seen["triggered"], explored.distinct, len(self.fairness))
 
 
 def lasso_counterexample(prop: LivenessProperty, ground: GroundModel, lasso: Lasso) -> Violation:
@@ -191,7 +205,7 @@ def check_assumption_needed(missing: MissingAssumption) -> Check:
     """Check that the property fails without the missing part."""
     begin = time.perf_counter()
     prop, tables = missing.remove()
-    result = find_stalled_run(prop, tables)
+    result = StallSearch(prop, tables).run()
     steps, cycle = (len(result.lasso.prefix), len(result.lasso.cycle)) if result.lasso else (0, 0)
     return Check(
         group="must fail",

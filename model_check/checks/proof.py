@@ -32,6 +32,8 @@ UPGRADE_SENTENCE = (
 )
 MAX_OBLIGATIONS_SHOWN = 10
 """Unmet obligations in the report."""
+FEW_OBLIGATIONS = 300
+"""One process proves so many in about the time that a second one needs to start."""
 
 
 TableSource = Callable[[], Mapping[str, Table]]
@@ -53,7 +55,9 @@ def check_proof(
     With ``old``, only the steps that differ in those tables are proved.
     """
     factory = partial(make_prover, tables=tables, old=old)
-    proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
+    missing = proved.missing if proved else None
+    is_small = missing is not None and sum(map(len, missing.values())) <= FEW_OBLIGATIONS
+    proof = prove_all(factory, 1 if is_small else 2, only=missing, until_refuted=True, abort=abort)
     check = summarise_proof(
         proved.complete(proof) if proved else proof,
         "invariants",

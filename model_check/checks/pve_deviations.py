@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Row
-from model_check.checks.liveness import find_stalled_run, lasso_counterexample
+from model_check.checks.liveness import StallSearch, lasso_counterexample
 from model_check.checks.safety import counterexamples, find_violation
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
@@ -72,7 +72,7 @@ def _check(deviation: Deviation) -> DeviationResult:
             figures: dict[str, Figure] = {"breaks": name, "steps": steps, "distinct states": distinct}
             return DeviationResult(figures, "" if run else _not_broken(name), run)
         case StallingDeviation(broken_property=prop):
-            result = find_stalled_run(prop, deviation.tables, build_pve_model)
+            result = StallSearch(prop, deviation.tables, build_pve_model).run()
             run = lasso_counterexample(prop, result.ground, result.lasso) if result.lasso else None
             return DeviationResult(
                 {"breaks": prop.name, "distinct states": result.states}, "" if run else _not_broken(prop.name), run

@@ -154,11 +154,11 @@ class CheckRun:
         yield Job(
             "reachability", level, lambda: check_reachability(configs, [*map(self._finish, explorations)], loaded)
         )
-        yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded))
+        yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded, self.results))
         yield Job("explore", "second copy", partial(explore_second_copy, loaded))
-        yield Job("explore", "replica", partial(explore_replica, loaded))
+        yield Job("explore", "replica", partial(explore_replica, loaded, self.results))
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
-            yield Job("liveness", prop.name, partial(check_liveness, prop, loaded))
+            yield Job("liveness", prop.name, partial(check_liveness, prop, loaded, self.results))
         if is_own and level is not Level.QUICK:
             for missing in (*MISSING_ASSUMPTIONS, *(SLOW_MISSING_ASSUMPTIONS if level is Level.LONG else ())):
                 yield Job("must fail", missing.name, partial(check_assumption_needed, missing))
@@ -198,7 +198,7 @@ class CheckRun:
         }[self.level]
 
         def explore_mux(name: str, tables: Mapping[str, Table]) -> Check:
-            return replace(explore_watchdog_mux(tables), name=name)
+            return replace(explore_watchdog_mux(tables, self.results), name=name)
 
         def report(_: object, count: int) -> None:
             self.on_progress(f"proving: {count:,} obligations")
@@ -217,7 +217,8 @@ class CheckRun:
             )
 
         def make_job(config: ModelConfig) -> Job:
-            run = partial(explore_config, config, self._loaded, partial(report, config.name), old=old)
+            on_progress = partial(report, config.name)
+            run = partial(explore_config, config, self._loaded, on_progress, old=old, results=self.results)
             return Job("upgrade" if old else "explore", config.name, run, config)
 
         return [*map(make_job, configs)]

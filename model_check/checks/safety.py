@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Mapping
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.properties import NO_DEADLOCK, NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.protocol.table import Table
+from model_check.cache import ResultCache
+from model_check.checks.known_explorations import explore_once
 from model_check.explore import Exploration, Progress, explore
 from model_check.language.ground import GroundModel
 from model_check.language.model import Expr, Model
@@ -58,6 +60,8 @@ def explore_config(
     on_progress: ProgressCallback | None = None,
     limit: int | None = None,
     old: Mapping[str, Table] | None = None,
+    *,
+    results: ResultCache | None = None,
 ) -> Check:
     """Explore a configuration. A violation comes with a shortest run. With ``old``, some daemons run those tables."""
     model, group = build_checked_model(config, tables, old), "upgrade" if old else "explore"
@@ -75,11 +79,12 @@ def explore_config(
         sometimes=reachable,
         on_progress=on_progress,
         limit=limit,
+        results=results,
     )
 
 
 def explore_watchdog_mux(
-    tables: Mapping[str, Table], on_progress: ProgressCallback | None = None, config: MultiplexerConfig = SMALL_CONFIG
+    tables: Mapping[str, Table], results: ResultCache | None = None, config: MultiplexerConfig = SMALL_CONFIG
 ) -> Check:
     """Explore one node's watchdog multiplexer with its clients and its hardware."""
     durations = ", ".join(
@@ -93,7 +98,7 @@ def explore_watchdog_mux(
         MULTIPLEXER_SENTENCE,
         figures,
         tables=tables,
-        on_progress=on_progress,
+        results=results,
     )
 
 
@@ -115,34 +120,41 @@ def explore_model(
     sometimes: Mapping[str, Expr] | None = None,
     on_progress: ProgressCallback | None = None,
     limit: int | None = None,
+    results: ResultCache | None = None,
 ) -> Check:
     """Explore a model. ``figures`` describe it. For each formula in ``sometimes``, the result shows whether it holds in
     some state. Counterexamples are explained with ``tables`` and ``old``."""
     begin = time.perf_counter()
     ground = GroundModel(model)
     reachable = {name: ground.encode_expr(formula) for name, formula in (sometimes or {}).items()}
-    exploration = explore(ground, deadlock=True, progress=on_progress, limit=limit, sometimes=reachable)
-    fired = count_fired_rows(ground, exploration)
-    violations = tuple(narrate(violation, ground, tables, old) for violation in counterexamples(ground, exploration))
-    unfinished = "" if exploration.complete or violations else f"stopped at {exploration.distinct:,} states"
-    return Check(
-        group=group,
-        name=name,
-        sentence=sentence,
-        verdict=Verdict.SAFETY if violations else Verdict.BROKEN if unfinished else Verdict.PASSED,
-        seconds=time.perf_counter() - begin,
-        figures={
-            "distinct states": exploration.distinct,
-            "depth": exploration.depth,
-            "rows": sum(count > 0 for count in fired.values()),
-            "engine": exploration.engine,
-            **figures,
-        },
-        problem="; ".join(f"{violation.property} does not hold" for violation in violations) or unfinished,
-        violations=violations,
-        fired=fired,
-        reached=dict(exploration.seen),
-    )
+
+    def run() -> Check:
+        exploration = explore(ground, deadlock=True, progress=on_progress, limit=limit, sometimes=reachable)
+        fired = count_fired_rows(ground, exploration)
+        violations = tuple(
+            narrate(violation, ground, tables, old) for violation in counterexamples(ground, exploration)
+        )
+        unfinished = "" if exploration.complete or violations else f"stopped at {exploration.distinct:,} states"
+        return Check(
+            group=group,
+            name=name,
+            sentence=sentence,
+            verdict=Verdict.SAFETY if violations else Verdict.BROKEN if unfinished else Verdict.PASSED,
+            seconds=time.perf_counter() - begin,
+            figures={
+                "distinct states": exploration.distinct,
+                "depth": exploration.depth,
+                "rows": sum(count > 0 for count in fired.values()),
+                "engine": exploration.engine,
+                **figures,
+            },
+            problem="; ".join(f"{violation.property} does not hold" for violation in violations) or unfinished,
+            violations=violations,
+            fired=fired,
+            reached=dict(exploration.seen),
+        )
+
+    return explore_once(run, results, ground, [*reachable.values()], [*reachable], group, name, sentence, figures)
 
 
 def config_figures(config: ModelConfig) -> dict[str, Figure]:

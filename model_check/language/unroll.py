@@ -62,6 +62,7 @@ class UnrolledModel:
         ]
         self.slot_numbers = {(field_.name, index): place for place, (field_, index) in enumerate(self.places)}
         self.initial = [number_of(field_.type, field_.initial) for field_, _ in self.places]
+        self._variables = [Expr("var", (slot,), field_.type) for slot, (field_, _) in enumerate(self.places)]
         self._memo: dict[tuple[int, tuple[int, ...]], Expr] = {}
         self.instances = list(self._instances())
 
@@ -101,7 +102,7 @@ class UnrolledModel:
                 yield slot, Expr("ite", (over, var, Expr("plus", (var, -1), field_.type)), field_.type)
 
     def var(self, slot: int) -> Expr:
-        return Expr("var", (slot,), self.places[slot][0].type)
+        return self._variables[slot]
 
     def ground(self, expr: Expr, env: Mapping[str, int]) -> Expr:
         key = (expr.id, tuple(env[param.args[0]] for param in free_params(expr)))

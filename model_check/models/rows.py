@@ -180,11 +180,14 @@ def _enabling_conditions(guards: tuple[Guard, ...], values: _HashableValues) -> 
 
 
 def _may_hold(guard: Guard, values: Mapping[Fact, ThreeValued], cases: int) -> Expr:
-    """Return when a guard may hold. Each unknown fact is tried both ways, with one value in the whole guard."""
+    """Return when a guard may hold, if each unknown fact has one value in the whole guard."""
     value = evaluate_guard(guard, values)
     if value.may is value.must or cases == 1:
         return value.may
-    unknown = next((fact for fact in guard.facts() if values[fact].may is not values[fact].must), None)
+    # Three-valued logic is exact except for facts that occur both with and without negation. These are tried both ways.
+    literals = dict.fromkeys(_list_literals(guard))
+    mixed = (fact for fact, is_negated in literals if (fact, not is_negated) in literals)
+    unknown = next((fact for fact in mixed if values[fact].may is not values[fact].must), None)
     if unknown is None:
         return value.may
     highest, lowest = (
@@ -192,6 +195,18 @@ def _may_hold(guard: Guard, values: Mapping[Fact, ThreeValued], cases: int) -> E
         for truth in (values[unknown].may, values[unknown].must)
     )
     return highest | lowest
+
+
+def _list_literals(guard: Guard, *, is_negated: bool = False) -> Iterator[tuple[Fact, bool]]:
+    """Yield each occurrence of a fact, and whether it is negated."""
+    match guard:
+        case Fact():
+            yield guard, is_negated
+        case Not(inner=inner):
+            yield from _list_literals(inner, is_negated=not is_negated)
+        case And(left=left, right=right) | Or(left=left, right=right):
+            yield from _list_literals(left, is_negated=is_negated)
+            yield from _list_literals(right, is_negated=is_negated)
 
 
 def row_conditions(semantics: TableSemantics, rows: Sequence[Row], c: Context) -> dict[str, Expr]:

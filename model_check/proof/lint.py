@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import cache
 from typing import TypeAlias
 
 import z3
@@ -109,6 +110,7 @@ def reachable_states(table: Table, dead: Iterable[Row]) -> set[str]:
     return reached
 
 
+@cache
 def guard_to_z3(guard: Guard) -> z3.BoolRef:
     """Convert a guard to a Z3 term; a fact becomes the Boolean constant of its name."""
     match guard:

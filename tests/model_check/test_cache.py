@@ -19,12 +19,19 @@ from hacore.protocol.table import Table
 from hacore.protocol.tables import copy_table, lrm_table
 from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
+from model_check.checks.known_explorations import explore_once
+from model_check.checks.liveness import check_liveness
 from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
+from model_check.explore import explore
+from model_check.language.ground import GroundModel
+from model_check.language.model import BOOL, TRUE, Context, Field, Model
+from model_check.models.liveness import STARTABLE_RUNS, LivenessProperty
 from model_check.models.weakened_protocols import substitute_rows
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
 from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
+from model_check.report.outcome import Check, Verdict
 
 ROW = "lrm.wait.take_lock"
 
@@ -106,6 +113,51 @@ def test_hash_of_a_program_follows_its_content_and_not_its_place(tmp_path: Path)
     assert digest_program([tmp_path / "one"]) == digest_program([tmp_path / "other"])
     (tmp_path / "other/part/search.c.in").write_text("2")
     assert digest_program([tmp_path / "one"]) != digest_program([tmp_path / "other"])
+
+
+# ---------------------------------------------------------------------------------------------------- explorations
+
+
+def explore_latch(*, is_set: bool = False, can_be_set: bool = False, is_checked: bool = True) -> tuple[Verdict, bool]:
+    """Explore a model whose latch must never be set. Return the verdict, and whether it was from the cache."""
+    model = Model("latch", [Field("latch", BOOL, (), is_set), Field("clock", BOOL, (), False)])
+
+    @model.action()
+    def tick(c: Context) -> None:
+        c.clock = ~c.clock
+        c.latch = c.clock & (c.latch | can_be_set)
+
+    model.invariants["Unset"] = ~model.state().latch if is_checked else TRUE
+    ground = GroundModel(model)
+
+    def run() -> Check:
+        is_violated = explore(ground).violated is not None
+        return Check("explore", "latch", "", Verdict.SAFETY if is_violated else Verdict.PASSED, 0.0)
+
+    check = explore_once(run, ResultCache(), ground, ())
+    return check.verdict, check.is_cached
+
+
+@pytest.mark.thorough
+def test_exploration_is_reused_until_a_step_the_initial_state_or_an_invariant_changes() -> None:
+    assert [explore_latch(), explore_latch()] == [(Verdict.PASSED, False), (Verdict.PASSED, True)]
+    assert explore_latch(can_be_set=True, is_checked=False) == (Verdict.PASSED, False)
+    assert explore_latch(can_be_set=True, is_checked=False, is_set=True) == (Verdict.PASSED, False)
+    assert [explore_latch(can_be_set=True), explore_latch(can_be_set=True)] == [(Verdict.SAFETY, False)] * 2
+
+
+@pytest.mark.thorough
+def test_liveness_is_reused_unless_a_row_that_fires_or_the_fairness_changes() -> None:
+    def check(prop: LivenessProperty = STARTABLE_RUNS, without: str = "") -> tuple[Verdict, bool]:
+        changed = substitute_rows(TABLES["service"], {without: ()}) if without else {}
+        found = check_liveness(prop, {**TABLES, **changed}, ResultCache())
+        return found.verdict, found.is_cached
+
+    assert check() == (Verdict.PASSED, False)
+    assert check(without="service.new.balance") == (Verdict.PASSED, True)
+    assert check(without="service.started.retry") == (Verdict.LIVENESS, False)
+    empty = tuple(replace(assumption, groups=lambda *_: iter(())) for assumption in STARTABLE_RUNS.assumptions)
+    assert check(replace(STARTABLE_RUNS, assumptions=empty)) == (Verdict.LIVENESS, False)
 
 
 # ---------------------------------------------------------------------------------------------------------- proofs

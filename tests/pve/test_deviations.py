@@ -9,7 +9,7 @@ from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS, Row, State, Table
 from hacore.protocol.tables import service_table
 from model_check.checks import pve_deviations as checks
-from model_check.checks.liveness import find_stalled_run
+from model_check.checks.liveness import StallSearch
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
@@ -67,7 +67,7 @@ def test_hacores_tables_keep_the_property_that_the_deviation_violates(deviation:
 
 @pytest.mark.slow
 def test_hacore_frees_the_lock_of_a_fenced_node() -> None:
-    found = find_stalled_run(FENCED_RETURNS, TABLES)
+    found = StallSearch(FENCED_RETURNS, TABLES).run()
     assert (found.lasso, found.triggered) == (None, True)
 
 
