@@ -318,9 +318,6 @@ Examples:
 Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 
-MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
-"""The size of the largest proof that starts no further processes, which would take longer than they save."""
-
 
 @click.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
 @click.argument("rows", nargs=-1, metavar="[ROW]...")
@@ -358,7 +355,8 @@ def _prove(
     rows: tuple[str, ...], timeout_s: float, smtlib: Path | None, *, quiet: bool, no_cache: bool, as_json: bool
 ) -> int:
     from model_check.cache import ResultCache
-    from model_check.proof.induction import Obligation, prove_all
+    from model_check.checks.unmodelled_rows import check_unmodelled_rows
+    from model_check.proof.induction import prove_all
     from model_check.proof.known_proofs import KnownProofs
     from model_check.proof.smtlib import SmtLibWriter
     from model_check.proof.summary import ProofSummary, describe_obligation
@@ -373,11 +371,7 @@ def _prove(
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
     due = sum(map(len, prover.list_obligations().values()))
     proved = KnownProofs(prover, ResultCache(not no_cache))
-    checked: Iterator[Obligation]
-    if sum(map(len, proved.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS:
-        checked = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
-    else:
-        checked = prove_all(make, only=proved.missing)
+    checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
     writer = SmtLibWriter(prover, smtlib) if smtlib else None
     with progress_bar(due) as advance:
         for obligation in proved.complete(checked):
@@ -387,7 +381,7 @@ def _prove(
             if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_above_bar(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
             advance(f"{len(found)} of {due}")
-    summary = ProofSummary(rows, found, perf_counter() - started_s)
+    summary = ProofSummary(rows, found, perf_counter() - started_s, check_unmodelled_rows(TABLES).problem)
     print_answer(summary.as_json(), [str(summary)], as_json)
     return int(summary.verdict)
 

@@ -15,7 +15,7 @@ from model_check.language.ground import GroundModel
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import MutantConfig
 from model_check.mutants.runner import MAX_STATES, PROPERTIES
-from model_check.proof.induction import Obligation, prove_all
+from model_check.proof.induction import Obligation, end_when_refuted, prove_all
 from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.known_proofs import KnownProofs
@@ -32,8 +32,6 @@ UPGRADE_SENTENCE = (
 )
 MAX_OBLIGATIONS_SHOWN = 10
 """Unmet obligations in the report."""
-FEW_OBLIGATIONS = 300
-"""One process proves so many in about the time that a second one needs to start."""
 
 
 TableSource = Callable[[], Mapping[str, Table]]
@@ -55,9 +53,10 @@ def check_proof(
     With ``old``, only the steps that differ in those tables are proved.
     """
     factory = partial(make_prover, tables=tables, old=old)
-    missing = proved.missing if proved else None
-    is_small = missing is not None and sum(map(len, missing.values())) <= FEW_OBLIGATIONS
-    proof = prove_all(factory, 1 if is_small else 2, only=missing, until_refuted=True, abort=abort)
+    if proved and proved.are_few_missing:
+        proof = end_when_refuted(proved.prove_missing())
+    else:
+        proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
     check = summarise_proof(
         proved.complete(proof) if proved else proof,
         "invariants",

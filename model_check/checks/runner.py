@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -117,17 +117,16 @@ class CheckRun:
             for job in jobs:
                 if (job.group, job.name) == PROOF and not self._load(job):
                     proved = KnownProofs(make_prover(tables=self.tables), self.results)
-                    self._start(job, prover.submit(check_proof, self.tables, abort=abort, proved=proved))
+                    prove = partial(check_proof, self.tables, abort=abort, proved=proved)
+                    # A small proof runs in this process, where only one thread may build formulas.
+                    self._started[self._get_key(job)] = prove if proved.are_few_missing else prover.submit(prove).result
                 elif job.group in TLC_GROUPS and not self._load(job):
-                    self._start(job, pool.submit(job.run))
+                    self._started[self._get_key(job)] = pool.submit(job.run).result
             yield from map(self._finish, jobs)
 
     def _get_key(self, job: Job) -> str:
         config = vars(job.config) | {"events": sorted(job.config.events)} if job.config else None
         return digest(self._inputs, job.group, job.name, config)
-
-    def _start(self, job: Job, future: Future[Check]) -> None:
-        self._started[self._get_key(job)] = future.result
 
     def _load(self, job: Job) -> Check | None:
         return self.results.load(self._get_key(job), Check)

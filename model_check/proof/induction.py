@@ -299,10 +299,13 @@ def _list_obligations() -> Mapping[str, Sequence[int]]:
 
 
 def _prove_invariant(name: str, steps: Sequence[int], until_refuted: bool) -> list[Obligation]:
-    prover = _prover()
-    obligations = []
-    for number in steps:
-        obligations.append(prover.check(number, name))
-        if until_refuted and obligations[-1].verdict is ProofVerdict.REFUTED:
-            break
-    return obligations
+    proof = (_prover().check(number, name) for number in steps)
+    return list(end_when_refuted(proof) if until_refuted else proof)
+
+
+def end_when_refuted(proof: Iterator[Obligation]) -> Iterator[Obligation]:
+    """Yield the obligations up to and including the first one that is refuted."""
+    for obligation in proof:
+        yield obligation
+        if obligation.verdict is ProofVerdict.REFUTED:
+            return

@@ -17,6 +17,8 @@ from model_check.proof.induction import Obligation, ProofVerdict, Prover
 
 Proofs = dict[str, dict[str, tuple[str, ...]]]
 """By step and goal: the invariants from which the obligation follows. All three are hashes."""
+MAX_OBLIGATIONS_IN_ONE_PROCESS = 600
+"""The size of the largest proof that starts no further processes, which would take longer than they save."""
 
 
 class KnownProofs:
@@ -27,6 +29,7 @@ class KnownProofs:
         program = digest_program([Path(language.__file__).parent, *modules])
         self._key = digest(program, digest_formulas((*prover.model.fields.values(), *prover.model.premises)))
         self._results, self._proofs = results, results.load(self._key, Proofs) or {}
+        self._prover = prover
         self._steps = [digest_step(step) for step in prover.steps]
         self._goals = {name: digest_formulas(goal) for name, goal in prover.goals.items()}
         self._known: list[Obligation] = []
@@ -43,6 +46,14 @@ class KnownProofs:
                 else:
                     used = tuple(names[goal] for goal in used)
                     self._known.append(Obligation(*about, name, ProofVerdict.PROVED, 0.0, used, is_cached=True))
+
+    @property
+    def are_few_missing(self) -> bool:
+        return sum(map(len, self.missing.values())) <= MAX_OBLIGATIONS_IN_ONE_PROCESS
+
+    def prove_missing(self) -> Iterator[Obligation]:
+        """Check the missing obligations in this process."""
+        return (self._prover.check(number, name) for name, steps in self.missing.items() for number in steps)
 
     def complete(self, proof: Iterable[Obligation]) -> Iterator[Obligation]:
         """Yield the known obligations, and then those of ``proof``, which covers the missing ones."""

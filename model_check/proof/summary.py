@@ -29,6 +29,8 @@ class ProofSummary:
     rows: Sequence[str]
     obligations: Sequence[Obligation]
     seconds: float
+    uncovered: str = ""
+    """The changes of the tables that no obligation covers."""
 
     @property
     def counts(self) -> dict[str, int]:
@@ -37,7 +39,7 @@ class ProofSummary:
 
     @property
     def verdict(self) -> Verdict:
-        if self.counts["refuted"]:
+        if self.counts["refuted"] or self.uncovered:
             return Verdict.NOT_PROVED
         return Verdict.BROKEN if self.counts["unknown"] else Verdict.PASSED
 
@@ -46,6 +48,8 @@ class ProofSummary:
         line = f"{len(self.obligations)} obligations in {self.seconds:.1f} s: {counts}"
         if cached := sum(obligation.is_cached for obligation in self.obligations):
             line += f"; {cached} of the proofs are from the cache"
+        if self.uncovered:
+            return f"{line}\nNot proved: {self.uncovered}"
         if self.rows or self.verdict is not Verdict.PASSED:
             return line
         return (
@@ -58,6 +62,7 @@ class ProofSummary:
             "rows": list(self.rows),
             "seconds": round(self.seconds, 3),
             **self.counts,
+            "uncovered": self.uncovered,
             "safety": CLAIMED,
             "assumptions": ASSUMED,
             "obligations": list(map(_obligation_as_json, self.obligations)),

@@ -169,8 +169,7 @@ def change_row(**changes: Any) -> Mapping[str, Table]:
 
 def prove(prover: Prover) -> list[Obligation]:
     proved = KnownProofs(prover, ResultCache())
-    proof = (prover.check(number, name) for name, steps in proved.missing.items() for number in steps)
-    return list(proved.complete(proof))
+    return list(proved.complete(proved.prove_missing()))
 
 
 def find_missing(prover: Prover) -> set[tuple[int, str]]:

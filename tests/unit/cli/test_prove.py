@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,7 +10,8 @@ from click.testing import CliRunner, Result
 
 from hacore.cli import main
 from hacore.protocol.catalog import TABLES
-from model_check.language.model import BOOL, Context, Count, Domain, Field, Model, every, some
+from model_check.checks import unmodelled_rows
+from model_check.language.model import BOOL, TRUE, Context, Count, Domain, Field, Model, every, some
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
 from model_check.proof import theorem, timing_conditions
@@ -58,6 +60,19 @@ def test_json_from_several_processes_lists_all_obligations() -> None:
         if (obligation["action"], obligation["invariant"]) == ("world.lrm_starts", "Shield")
     )
     assert (shield["verdict"], shield["counterexample"]) == ("proved", "")
+
+
+def test_changed_row_outside_the_model_is_not_proved(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    model = switch_model()
+    model.invariants["off"] = TRUE
+    use_model(monkeypatch, lambda: model)
+    assert "always holds" in run_ok()
+    (tmp_path / "reviewed").write_text("crm.wait.former: a row that was removed")
+    monkeypatch.setattr(unmodelled_rows, "REVIEWED_PATH", tmp_path / "reviewed")
+    result = run()
+    assert result.exit_code == 4
+    assert "crm.wait.former" in result.stdout
+    assert "always holds" not in result.stdout
 
 
 def switch_model() -> Model:
