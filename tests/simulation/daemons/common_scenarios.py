@@ -144,6 +144,17 @@ def cut_off_after_a_spawn(**options: Any) -> None:
     cluster.sim.run(12)
 
 
+def refuse_reads_after_a_spawn(**options: Any) -> None:
+    """The read fails at once, so the round has time left. The LRM must not spawn the same job again."""
+    cluster = CheckedCluster("ct:1", **options)
+    n1 = cluster.sim.nodes["n1"]
+    cluster.sim.services.hanging.add("ct:1")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.on_row("n1/lrm", "lrm.active.spawn", lambda _: setattr(n1, "store_refuses", True))
+    cluster.sim.run(12, lambda: len(n1.operations) > 1)
+    assert len(n1.operations) <= 1, "two workers handle one service"
+
+
 def empty_a_node(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
     _request_release(cluster, "maintenance")
@@ -224,6 +235,7 @@ COMMON_SCENARIOS: tuple[partial[None], ...] = (
             disable_a_stuck_service,
             cut_off_during_a_stop,
             cut_off_after_a_spawn,
+            refuse_reads_after_a_spawn,
             empty_a_node,
             move_a_crashed_guest,
             move_a_broken_guest,
