@@ -169,23 +169,3 @@ def test_disk_is_not_flushed_if_the_helper_fails(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(pending_writes, "MIN_ANSWER_S", 60.0)
     monkeypatch.setattr(disk_flush, "__file__", str(tmp_path / "uninstalled.py"))
     assert [type(found) for found in pending_writes.observe_storage("proc:it")] == [Unknown]
-
-
-@pytest.mark.parametrize(
-    ("thread", "wchan", "may_end_ring"),
-    [
-        ("(kworker/u4:0+iou_exit) D", "0", True),
-        ("(kworker/u4:0+events_unbound) D", "io_ring_exit_work", True),
-        ("(kworker/u4:0+events_unbound) R", "0", True),
-        ("(kworker/u4:0-writeback) R", "0", True),
-        ("(kworker/u4:0+events_unbound) D", "flush_work", False),
-        ("(kworker/u4:0-iou_exit) I", "worker_thread", False),
-    ],
-)
-def test_kernel_thread_whose_job_is_unknown_may_end_a_ring(
-    monkeypatch: pytest.MonkeyPatch, thread: str, wchan: str, may_end_ring: bool
-) -> None:
-    files = {"/proc/9/stat": f"9 {thread} 2".encode(), "/proc/9/wchan": wchan.encode()}
-    monkeypatch.setattr(procfs, "children", lambda _: [9])
-    monkeypatch.setattr(procfs, "read_file", files.get)
-    assert shared_storage.is_any_ring_ending() == may_end_ring

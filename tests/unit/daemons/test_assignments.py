@@ -1,5 +1,6 @@
 """The jobs and conditions that an LRM derives from the master's records."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -7,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.daemons.assignments import NodeDuties, needs_monitoring
-from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.requests import Job
+from hacore.documents.schema import UNREADABLE, Admitted, Disarm, LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.protocol.requests import PACKAGE_UPGRADE, Busy, Job
 from hacore.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.protocol.tables.service_table import SERVICE
 
@@ -173,3 +174,103 @@ def test_everything_here_is_stopped_for_a_shutdown() -> None:
         ("shutdown proc:0", "proc:0", "request_stop"),
         ("shutdown proc:2", "proc:2", "request_stop"),
     ]
+
+
+# ------------------------------------------------------------------------------------------------ kills and searches
+
+
+@pytest.mark.parametrize("state", [*STATES, UNREADABLE])
+def test_all_that_may_run_here_is_killed(state: str) -> None:
+    duties = node_duties(record_on("n1", state), record_on("n2", state, target="n1"), record_on("n1", state))
+    killed = [job.sid for job in duties.kill_jobs(stopped=["proc:2"])]
+    assert ("proc:0" in killed) == (state not in {"stopped", "request_start", "recovery"})
+    assert killed[1:] == (["proc:1"] if state == "migrate" else [])
+    assert bool(duties.list_reset_reasons()) == (state in {"fence", UNREADABLE})
+
+
+def test_unreadable_record_without_a_node_may_be_of_this_one() -> None:
+    duties = node_duties(record_on("", UNREADABLE))
+    assert (duties.is_idle(), len(duties.list_reset_reasons()), duties.list_reset_reasons(["proc:0"])) == (False, 1, ())
+
+
+def test_one_service_decides_for_the_whole_node() -> None:
+    duties = node_duties(*(record_on("n1", state) for state in ("freeze", "started", "fence")))
+    assert all((duties.is_fence_requested(), duties.has_active_services(), duties.has_frozen_services()))
+    assert not any((duties.is_idle(), duties.has_nothing_guarded(), duties.is_settled()))
+
+
+def test_only_a_configured_service_can_be_declared_safe_to_kill() -> None:
+    configured = {"proc:0": Resource("n1", shared_storage=False), "proc:1": Resource("n1", if_isolated="reset")}
+    duties = node_duties(*[record_on("n1", "started")] * 3)
+    jobs = replace(duties, configured=configured, settings=Settings(if_isolated="kill")).kill_jobs()
+    assert [(job.is_safe_to_kill, job.shared_storage) for job in jobs] == [(True, False), (False, True), (False, True)]
+
+
+@pytest.mark.parametrize("disarm", [None, Disarm("ignore", "disarmed")])
+def test_shutdown_stops_invalid_services_and_those_moved_here_by_hand(disarm: Disarm | None) -> None:
+    duties = node_duties(record_on("n1", UNREADABLE), record_on("n2", "freeze"), record_on("n1", "freeze"))
+    duties.status.disarm = disarm
+    jobs = replace(duties, configured={"proc:1": Resource("n1")}).shutdown_jobs
+    assert [job.sid for job in jobs] == (["proc:0", "proc:1"] if disarm else ["proc:0"])
+
+
+def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
+    started = record_on("n2", "started")
+    duties = node_duties(
+        *(started, started, started, record_on("n1", "started"), record_on("n2", "migrate", target="n1")),
+        *(record_on("n2", "new"), record_on("n2", UNREADABLE)),
+    )
+    configured = {f"proc:{number}": Resource("n2") for number in range(8)}
+    duties = replace(duties, configured=configured | {"proc:1": Resource("n2", "ignored"), "proc:2": Resource("n1")})
+    assert duties.foreign_services == ["proc:0"]
+    assert [job.sid for job in duties.own_services] == ["proc:2", "proc:3", "proc:4"]
+    removed = replace(duties, configured={})
+    assert (removed.is_managed("proc:0"), removed.belongs_here("proc:0")) == (False, False)
+    duties.status.disarm = Disarm("freeze", "disarming")
+    assert not duties.is_managed("proc:0")
+
+
+def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
+    new = record_on("n2", "new")
+    duties = node_duties(
+        new, record_on("n1", "new"), record_on("n2", "new", arrived=True), record_on("n2", "error"), new
+    )
+    configured = {
+        **duties.configured,
+        "proc:0": Resource("n2", proposal_id="a"),
+        "proc:1": Resource("n1", proposal_id="b"),
+    }
+    del configured["proc:4"]
+    admitted = {f"proc:{number}": Admitted({}, 1, proposal_id=id_) for number, id_ in enumerate(("c", "d", ""))}
+    jobs = replace(duties, configured=configured, admitted=admitted).services_to_find
+    assert jobs == [Job(id_, "proc:0", "new", {}, here=False) for id_ in "ac7"]
+
+
+def test_job_has_the_releases_and_declarations_of_its_service() -> None:
+    record = record_on("n1", "started", released_by=["n2"], recovered=True)
+    resource = Resource("n1", shared_storage=False, version=3, health={"tcp": "80"})
+    duties = replace(node_duties(record), configured={"proc:0": resource})
+    start, watch = (
+        duties.make_job("proc:0", record, executed=it, tries=0, restart=it, crash_looping=it) for it in (False, True)
+    )
+    assert start
+    assert (start.released_by, start.is_recovered, start.shared_storage) == (("n2",), True, False)
+    assert (start.version, start.checks) == (3, {"": {"tcp": "80"}})
+    assert watch == replace(start, state="watch", released_by=(), restart=True, crash_looping=True)
+    move = duties.make_job("proc:removed", record_on("n1", "migrate", target="n2"), executed=False, tries=0)
+    assert move == Job("7", "proc:removed", "migrate", {}, "n2", here=False)
+
+
+def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> None:
+    cancelled = ServiceRecord("migrate", "n1", "8", cancellation="late")
+    duties = node_duties(record_on("n1", "started", cancellation="late"), record_on("n1", "migrate"), cancelled)
+    assert (duties.monitored_services, duties.cancelled_moves) == ({"proc:0"}, {"8"})
+
+
+@pytest.mark.parametrize("operation", [PACKAGE_UPGRADE, "backup"])
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_paused: bool) -> None:
+    record, status = record_on("n1", "started"), LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
+    job = node_duties(record, lrm_status=status).make_job("proc:0", record, executed=False, tries=2)
+    assert job
+    assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)

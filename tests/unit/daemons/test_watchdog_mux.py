@@ -11,9 +11,11 @@ from hypothesis import strategies as st
 from hacore.daemons.watchdog_mux import WatchdogMux
 from hacore.protocol.durations import Timing
 from hacore.protocol.requests import (
+    NO_DEADLINE,
     Accepted,
     Clock,
     CloseHardware,
+    EmitEvent,
     FeedHardware,
     Message,
     OpenHardware,
@@ -408,3 +410,46 @@ def test_feeding_after_a_passed_deadline_is_detected() -> None:
     checker.mux = IgnoresExpiryMux(TIMING)
     with pytest.raises(AssertionError):
         checker.run()
+
+
+def test_new_multiplexer_assumes_nothing_and_does_not_spin() -> None:
+    harness = MuxHarness()
+    facts = {fact.name for fact, holds in WatchdogMux.evaluators.items() if holds(harness.mux)}
+    assert facts == {"ALL_DEADLINES_AHEAD", "FEED_DUE"}
+    harness.round()
+    assert harness.until_s() == 100 + FED_S
+
+
+@pytest.mark.parametrize(
+    ("verb", "ahead_s", "is_short"), [("keepalive", 6.5, True), ("keepalive", 7, False), ("gone", 0, False)]
+)
+def test_long_timeout_ends_before_a_near_deadline_is_accepted(verb: str, ahead_s: float, is_short: bool) -> None:
+    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness.round()
+    assert (FEED in harness.send(verb, 1, ahead_s)) == is_short
+
+
+def test_only_a_multiplexer_without_clients_answers_that_no_deadline_is_left() -> None:
+    assert MuxHarness().send("resume", 2) == [Reply(2, NO_DEADLINE)] != make_armed().send("resume", 2)
+
+
+def test_resumed_multiplexer_reports_its_clients() -> None:
+    _, asked = drive(make_resumed().mux.run_round(), lambda request: 100.0 if isinstance(request, Clock) else None)
+    assert [it.fields for it in asked if isinstance(it, EmitEvent)] == [
+        {"clients": [1]},
+        {"from": "closed", "to": "armed"},
+    ]
+
+
+def test_deadline_of_a_vanished_client_is_taken_over_once() -> None:
+    harness = make_armed()
+    harness.send("gone")
+    assert harness.send("resume", 2) == [Reply(2, Accepted(110.0))]
+    assert is_refused(harness.send("resume", 3), 3)
+
+
+def test_hardware_is_opened_again_with_the_short_timeout() -> None:
+    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness.send("close")
+    harness.send("open", 2, 5.0)
+    assert harness.round() == []

@@ -274,3 +274,67 @@ def test_worker_reports_the_observed_state(
 def test_broken_service_stays_until_a_stop_succeeds(state: str, service: FakeService, crash_looping: bool) -> None:
     outcome, _ = run_worker(state, service, target="n2", crash_looping=crash_looping)
     assert outcome.code in {"stuck", "unknown", "ignored"}
+
+
+@pytest.mark.parametrize("state", ["stopped", "broken"])
+def test_failed_move_is_no_success_even_if_the_service_has_ended(state: Any) -> None:
+    probes = iter([Observation("running"), Observation(state)])
+    worker = Worker("n1", Job("7", "proc:web", "migrate", CONFIG, "n2"))
+    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    assert (outcome.code, outcome.is_absent) == ("stuck", True)
+    assert Migrate("proc:web", CONFIG, "n2", live=False) in asked
+
+
+@pytest.mark.parametrize("is_aborted", [False, True])
+def test_lock_is_reported_unless_the_worker_has_ended_it(is_aborted: bool) -> None:
+    worker = Worker("n1", Job("7", "proc:web", "request_stop", CONFIG, is_urgent=True))
+    found = FakeService(locked=True).observe()
+    outcome, asked = drive(worker.work(), lambda request: found if isinstance(request, Probe) else is_aborted)
+    assert (outcome.busy is None) == any(isinstance(request, EmitEvent) for request in asked) == is_aborted
+    assert run_worker("started", FakeService(locked=True))[0].busy
+
+
+def test_data_of_a_stopped_service_is_not_sent_live() -> None:
+    _, asked = run_worker("migrate", FakeService(has_local_data=True), target="n2")
+    assert Migrate("proc:web", CONFIG, "n2", live=False) in asked
+
+
+def test_pinned_service_can_be_stopped() -> None:
+    for timeout_s, fields in ((None, {}), (3, {"timeout": 3})):
+        _, asked = run_worker("request_stop", FakeService(runs=True, is_pinned=True), timeout_s=timeout_s)
+        assert EmitEvent("service_stopping", {"sid": "proc:web", **fields}) in asked
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_group_is_repaired_from_its_failed_or_waiting_member(is_waiting: bool) -> None:
+    found = Observation("broken", "" if is_waiting else "proc:db", True, next_member="proc:db" if is_waiting else "")
+    probes = iter([found, Observation("running")])
+    worker = Worker("n1", Job("7", "proc:web", "watch", CONFIG, crash_looping=is_waiting))
+    _, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    assert RestartMembers("proc:web", CONFIG, "proc:db") in asked
+
+
+MOVE = {"target": "n2", "how": "migrate"}
+
+
+@pytest.mark.parametrize(
+    ("state", "service", "job", "fields"),
+    [
+        ("started", {"starts": False}, {"retries_left": 1, "tries": 2}, {"tries": 3}),
+        ("migrate", RUNS, {"target": "n2"}, MOVE),
+        ("migrate", RUNS, {"target": "n2", "is_target_overdue": True}, MOVE),
+        ("relocate", LOCAL, {"target": "n2"}, MOVE | {"how": "relocate"}),
+        ("watch", BROKEN, {"crash_looping": True, "follows_upgrade": True}, {}),
+        ("started", PARTLY | {"repairable": True, "stops": False}, {}, {}),
+    ],
+)
+def test_last_event_has_the_details(state: str, service: dict[str, bool], job: Any, fields: dict[str, object]) -> None:
+    _, asked = run_worker(state, FakeService(**service), **job)
+    assert [it.fields for it in asked if isinstance(it, EmitEvent)][-1] == {"sid": "proc:web", **fields}
+
+
+@pytest.mark.parametrize("is_start", [False, True])
+def test_member_that_an_upgrade_has_stopped_has_not_failed(is_start: bool) -> None:
+    service = FakeService(broken=not is_start, repairable=True, starts_partly=is_start)
+    _, asked = run_worker("started", service, follows_upgrade=True)
+    assert (EmitEvent("member_failed", {"sid": "proc:web", "member": "proc:db"}) in asked) == is_start

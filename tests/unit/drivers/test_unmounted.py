@@ -7,8 +7,9 @@ import pytest
 from hacore.linux import shared_storage
 
 FSTAB = """
-# server:/old {root}/old nfs defaults
+#server:/old {root}/old nfs defaults
 server:/files {root}/files/ nfs defaults
+server:/shop {root}/files/shop nfs defaults
 proc {root}/link/proc proc defaults
 /dev/sdb none swap sw
 """
@@ -29,3 +30,8 @@ def test_unmounted_point_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     (tmp_path / "fstab").write_text(FSTAB.format(root=tmp_path))
     monkeypatch.setattr(shared_storage, "FSTAB", str(tmp_path / "fstab"))
     assert shared_storage.find_unmounted(path.format(root=tmp_path)) == point.format(root=tmp_path)
+
+
+def test_machine_may_have_no_fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_storage, "FSTAB", str(tmp_path / "fstab"))
+    assert shared_storage.find_unmounted("/srv") == ""

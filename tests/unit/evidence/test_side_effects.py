@@ -40,7 +40,7 @@ def record(appeared: Mapping[SideEffect, Suspicion] | None, **fields: Any) -> Re
 
 
 def scene(own: Record, new: Iterable[SideEffect], commands: str = "server", /, **others: Record) -> Scene:
-    return Scene(own, split_words(commands), set(new), others)
+    return Scene(own, split_words(commands), dict.fromkeys(new).keys(), others)
 
 
 @pytest.mark.parametrize(
@@ -52,6 +52,10 @@ def scene(own: Record, new: Iterable[SideEffect], commands: str = "server", /, *
         (group("system.slice/web.service"), "systemctl start web.service", True),
         (GUEST, "/usr/sbin/qm start 100", True),
         (GUEST, "sleep 100", False),
+        (GUEST, "qm start 101", False),
+        (group("lxc/100"), "pct start 100", True),
+        (group("plain\\x2dname"), "run plain-name", True),
+        (SideEffect("mount", "/lxc/100"), "mount /lxc/100", True),
         (MOUNT, "mount /dev/sdb /srv/data/", True),
         (MOUNT, "ls data", False),
         (SideEffect("address", "10.0.0.5"), "ip address add 10.0.0.5/24 dev eth0", True),
@@ -85,12 +89,14 @@ def test_unit_of_a_user_is_not_explained_by_a_system_unit_of_the_same_name() -> 
         (record(None, hands_over=True), "server", {A: REQUEST, MOUNT: Suspicion.DURING_START}),
         (record({}, engine="/run/docker.sock"), "server", {A: Suspicion.LATER}),
         (record({}), "/usr/bin/docker-compose up", {A: Suspicion.LATER}),
+        (record({}), "docker run split", {A: Suspicion.LATER}),
+        (record({}), "docker run --cgroups=enabled", {A: Suspicion.LATER}),
         (record({}), "docker run --cgroups=split", {}),
         (record({}), "qm start 100; mount /srv/data", {GUEST: Suspicion.NAMED, MOUNT: Suspicion.NAMED}),
     ],
 )
 def test_suspects(own: Record, commands: str, suspects: dict[SideEffect, Suspicion]) -> None:
-    assert find_suspects(scene(own, [A, MOUNT, GUEST], commands)) == suspects
+    assert find_suspects(scene(own, [GUEST, A, MOUNT], commands)) == suspects
 
 
 @pytest.mark.parametrize(
@@ -122,6 +128,31 @@ def test_killed_client_without_a_new_container_may_own_an_older_one() -> None:
     own = record({}, engine="/run/docker.sock")
     own, stop = discount_stop(own, begin_stop(scene(own, []), has_processes=True, is_attached=True))
     assert find_remains(scene(own, find_newer(own, set(), Survey({}, {A: BEGAN_S - 50}))), stop) == {A}
+
+
+@pytest.mark.parametrize("program", ["su", "runuser", "sudo"])
+def test_session_of_a_change_of_user_counts(program: str) -> None:
+    assert find_newer(record({}), {program}, Survey({}, {group("session-c1.scope"): BEGAN_S + 1}))
+
+
+def test_certain_suspect_is_not_cleared_by_the_end_of_another() -> None:
+    others = {"weaker": record({B: Suspicion.DURING_START}), "starting": record(None)}
+    now = scene(record({A: REQUEST, B: REQUEST}), [B, C, MOUNT], "docker run; mount /srv/data", **others)
+    assert find_remains(now, StopBeginning({A, B})) == {B, MOUNT}
+
+
+def test_end_of_a_mount_or_of_a_rivals_container_clears_nothing() -> None:
+    now = scene(record({MOUNT: REQUEST}), [B], "docker run")
+    assert find_remains(now, StopBeginning({A, B}, {"stopped meanwhile"})) == {B}
+
+
+def test_stop_may_begin_before_the_start_has_ended() -> None:
+    assert begin_stop(scene(record(None), [A]), has_processes=True, is_attached=False).suspects == {A}
+
+
+def test_older_containers_count_only_for_a_client_without_a_new_one() -> None:
+    stops = (StopBeginning(), StopBeginning({A, MOUNT}, was_attached=True), StopBeginning({MOUNT}, was_attached=True))
+    assert [discount_stop(record({}), stop)[0].began_s for stop in stops] == [BEGAN_S, BEGAN_S, 0]
 
 
 effects = st.sampled_from([*CONTAINERS, MOUNT])

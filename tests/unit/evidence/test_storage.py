@@ -23,6 +23,7 @@ def test_nothing_is_pending(barriers: Barriers) -> None:
         (PASSED._replace(is_ring_ending=True, writing_disks=["/dev/sdc"]), "/dev/sdc, which has writes in flight"),
         (PASSED._replace(is_ring_ending=True, silent_storage=["/srv"]), "/srv, which does not answer"),
         (PASSED._replace(can_see_rings=False, writing_disks=["/dev/sdb"]), "/dev/sdb, which has writes in flight"),
+        (PASSED._replace(is_ring_ending=True, disks=[]), "possibly to its storage;"),
         (PASSED._replace(unsent_to=["192.0.2.1 port 3260"]), "192.0.2.1 port 3260"),
     ],
 )

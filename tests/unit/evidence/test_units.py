@@ -6,6 +6,7 @@ import pytest
 
 from hacore.evidence.observations import (
     FailedCommand,
+    Leftover,
     MainProcess,
     PendingStart,
     TopProcess,
@@ -193,3 +194,37 @@ def test_helper_whose_script_has_succeeded_has_not_lost_its_main_process(sub_sta
     named = replace(INSTANCE, links=UnitLinks(pulls_in=("helper.service",)))
     helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, memory=UnitMemory(main_pids=(9,)))
     assert find(named, helper).state == state
+
+
+def test_stopped_unit_does_not_hide_other_observations() -> None:
+    assert judge("unit:it", [Leftover("a container"), Units([INACTIVE])]).state == "broken"
+
+
+def test_parts_are_listed_before_their_links_are_known() -> None:
+    assert list_parts("a", {"a": UnitLinks(consists_of=("b",))}) == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "state"),
+    [("oneshot", "activating", "broken"), ("simple", "activating", "stopped"), ("simple", "reloading", "broken")],
+)
+def test_failed_stop_counts_if_the_unit_has_worked_or_needs_no_process(kind: str, before: str, state: str) -> None:
+    assert find(after_failed_stop(Unit("it.service", before, type=kind))).state == state
+
+
+def test_only_a_stop_command_that_waits_for_its_daemon_is_slow() -> None:
+    unit = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7,)), sub_state="stop", state_age_s=3)
+    units = (unit, replace(unit, sub_state="stop-post"), with_processes(unit))
+    assert [record_stop_progress(it).was_slow for it in units] == [True, False, False]
+
+
+def test_remains_are_named_unless_the_unit_has_crashed() -> None:
+    crashed = replace(INSTANCE, state="activating", sub_state="auto-restart")
+    units = (INSTANCE, replace(INSTANCE, state="inactive"), crashed)
+    assert ["7, 8" in find(unit).ended.reason for unit in units] == [True, True, False]
+
+
+@pytest.mark.parametrize("is_alive", [False, True])
+def test_main_process_outside_the_control_group_is_monitored(is_alive: bool) -> None:
+    unit = replace(INSTANCE, pids=frozenset(), is_main_alive=is_alive)
+    assert (MainProcess(is_alive=True, pid=7) in find(unit).observations) == is_alive

@@ -12,14 +12,18 @@ from hacore.evidence.observations import (
     Leftover,
     MainProcess,
     Observations,
+    PackageActivity,
     PendingStart,
     PendingWrites,
     Processes,
     Report,
+    Software,
+    Unit,
+    UnitLinks,
     Unknown,
     Unmonitored,
 )
-from hacore.evidence.verdicts import YES, Context, judge, judge_end, judge_group
+from hacore.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end, judge_group
 
 RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
     *(Report("running"), Report("stopped"), Report("failed")),
@@ -38,12 +42,14 @@ def list_combinations() -> Iterator[Observations]:
         yield from product(EXAMPLES, repeat=count)
 
 
+@pytest.mark.thorough
 def test_unknown_observation_or_any_remains_never_give_ended() -> None:
     for observations, context in product(list_combinations(), CONTEXTS):
         if not {UNKNOWN, *REMAINS}.isdisjoint(observations):
             assert judge("proc:a", observations, context).ended.answer is not YES, (observations, context)
 
 
+@pytest.mark.thorough
 def test_end_needs_an_observation_that_shows_it() -> None:
     for observations in list_combinations():
         if judge_end(observations).answer is YES:
@@ -51,6 +57,7 @@ def test_end_needs_an_observation_that_shows_it() -> None:
             assert {FAILED, ERROR, SILENT, MISSING}.isdisjoint(observations)
 
 
+@pytest.mark.thorough
 def test_service_never_works_without_its_main_process_or_in_doubt() -> None:
     for observations, context in product(list_combinations(), CONTEXTS):
         if judge("proc:a", observations, context).works.answer is YES:
@@ -99,3 +106,56 @@ def test_group_runs_or_is_stopped_only_if_all_its_members_are() -> None:
         state = judge_group([judge(f"ocf:{number}", [it]) for number, it in enumerate(reports)]).state
         assert (state == "running") == ({*reports} == {RUNNING})
         assert (state == "stopped") == ({*reports} == {STOPPED})
+
+
+@pytest.mark.parametrize("status", [None, "stopped", "running", "unknown"])
+def test_other_node_holds_a_service_unless_hacore_has_ended_it_there(status: str | None) -> None:
+    holders = [find_holder("n1", owner, ["n2"], lambda _: status) for owner in ("", "n1", "n2", "n3")]
+    assert holders == ["", "", "n2" if status in {"running", "unknown"} else "", "n3"]
+
+
+def test_silence_counts_only_if_nothing_else_decides() -> None:
+    cases: list[Observations] = [[EMPTY, ERROR, SILENT], [ERROR], [SILENT, DEAD, CHILD]]
+    assert [judge("ocf:a", observations).is_silent for observations in cases] == [True, False, False]
+
+
+def test_explanation_has_the_first_reason_of_each_verdict() -> None:
+    assert judge("a", [STOPPED]).explain() == "a: it is not running"
+    assert judge("a", [DEAD, Leftover("x"), CHILD]).explain() == "a: its main process has ended, but x"
+
+
+def test_first_part_that_differs_decides_about_a_group() -> None:
+    parts: dict[str, Observations] = {
+        "a": [RUNNING, Unmonitored()],
+        "b": [MainProcess(False, 6), EMPTY],
+        "c": [ALIVE, MainProcess(True, 7)],
+    }
+    group = judge_group([judge(*part) for part in parts.items()])
+    assert (group.state, group.decisive.sid, group.running) == ("broken", "b", ("a", "c"))
+    assert (group.list_processless(), group.list_main_pids()) == (["a"], [7])
+    assert judge_group(group.parts[:1]).state == "running"
+
+
+UP, DOWN = Unit("a.service", "active"), Unit("a.service", "inactive", links=UnitLinks(pulls_in=("b.service",)))
+
+
+@pytest.mark.parametrize(
+    ("activity", "units", "was_started", "is_upgraded"),
+    [
+        (PackageActivity(["program"]), [], False, True),
+        (PackageActivity(["program"], may_wait_for_hacore=True), [], True, False),
+        (PackageActivity(["unit"]), [UP], True, True),
+        (PackageActivity(["other"], ["unit"]), [UP], True, True),
+        (PackageActivity(["other"], ["program"]), [UP], True, False),
+        (PackageActivity(["other"]), [DOWN], True, True),
+        (PackageActivity(["other"]), [DOWN], False, False),
+        (PackageActivity(["other"]), [DOWN, Unit("b.service", "failed")], True, False),
+        (PackageActivity(), [DOWN, Unit("b.service", "deactivating", has_job=True)], True, True),
+        (PackageActivity(), [DOWN], True, False),
+        (PackageActivity(has_just_worked=True), [DOWN], True, True),
+        (PackageActivity(has_just_worked=True), [UP], True, False),
+    ],
+)
+def test_upgrade(activity: PackageActivity, units: list[Unit], was_started: bool, is_upgraded: bool) -> None:
+    software = Software(("program",), ("unit",), units)
+    assert is_being_upgraded(activity, software, frozenset, was_started=was_started) == is_upgraded

@@ -159,3 +159,15 @@ def test_arming_is_reported_after_its_effects(state: str, event: str) -> None:
     cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7"))
     cluster.add_command("arm-ha")
     assert event_kinds(cluster.decide()) == ["service_state", event]
+
+
+def test_steps_are_recorded_and_their_command_is_not_refused() -> None:
+    decision = DisarmCase("", "", "", command="disarm-ha freeze").build_cluster().decide()
+    assert len([step for step in decision.row_decisions if step.row in DISARM.by_id]) == 2
+    assert "command_refused" not in event_kinds(decision)
+
+
+def test_service_may_be_removed_while_it_is_handed_over() -> None:
+    cluster = DisarmCase("", "disarmed", "", command="arm-ha", mode="ignore").build_cluster()
+    del cluster.resources[WEB]
+    assert "rearmed" in event_kinds(cluster.decide())

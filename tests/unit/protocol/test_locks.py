@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.protocol.locks import (
+    FENCING_OWNER,
+    MANAGER_LOCK_KEY,
+    ChangeTracker,
+    Lock,
+    agent_lock_key,
+    has_departed,
+    heartbeat_key,
+)
 from hacore.protocol.requests import ABSENT, Document, Snapshot
 
 KEY = agent_lock_key("n1")
@@ -166,3 +174,61 @@ def test_free_lock_counts_as_expired() -> None:
 
 def test_unobserved_lock_is_not_expired() -> None:
     assert not ChangeTracker().is_expired(KEY, Lock("n1", 1, 0, 0.1), 0.1, 1e9)
+
+
+def test_lock_with_a_lease_keeps_it_until_it_is_released_or_taken() -> None:
+    lock = Lock("n1", 3, 4, 0.5, ("n1", "n2"), 0.25)
+    assert Lock.from_document(Document(lock.renew().to_document(), 1)) == lock._replace(renewals=5)
+    assert lock.release().to_document() == {"owner": "", "token": 3, "renewals": 4, "lifetime_s": 0.5}
+    assert [it.is_timed_by("n3") for it in (lock, lock.acquire("n1", 1))] == [False, True]
+    assert lock.is_timed_by("n2")
+    assert [lock.acquisition_event(node) for node in ("n1", "n2")] == ["lock_kept", "lock_acquired"]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "damaged",
+        {},
+        {"owner": 0, "token": "1", "renewals": "1", "lifetime_s": "1", "peers": "n1", "grace_s": "1"},
+        {"lifetime_s": -1, "grace_s": -1},
+        {"lifetime_s": 1e6, "grace_s": 1e6},
+    ],
+)
+def test_invalid_lock_is_not_free_but_expires(value: object) -> None:
+    assert Lock.from_document(Document(value, 1)) == Lock("unknown")
+
+
+@pytest.mark.parametrize("value", [None, "departed", {}, {"departed": "no"}, {"departed": True}])
+def test_only_an_explicit_departure_counts(value: object) -> None:
+    heartbeats = Snapshot({heartbeat_key("n1"): Document(value, 1)}, 1)
+    assert has_departed(heartbeats, "n1") == (value == {"departed": True})
+
+
+def test_count_begins_at_the_later_of_renewal_and_extension() -> None:
+    tracker = tracker_after((1, 100))
+    tracker.extend(KEY, 104)
+    assert tracker.remaining_s(KEY, Lock("n1"), 9, 105) == 8
+    tracker.observe(snapshot(2), [KEY], 106)
+    assert tracker.remaining_s(KEY, Lock("n1"), 9, 108) == 7
+
+
+def test_silence_leaves_out_the_outages_since_the_last_change() -> None:
+    tracker = tracker_after((1, 100))
+    for begin_s, end_s in ((90, 95), (98, 102), (104, 107)):
+        tracker.record_outage(begin_s, end_s)
+    assert (tracker.silent_s(KEY, 111), tracker.unchanged_s(KEY, 111)) == (6, 11)
+    tracker.observe(snapshot(2), [KEY], 111)
+    assert tracker.silent_s(KEY, 112) == 1
+
+
+def test_whole_seconds_are_valid() -> None:
+    lock = Lock("n1", lifetime_s=30, grace_s=180)
+    assert Lock.from_document(Document(lock.to_document(), 1)) == lock
+
+
+def test_absent_document_does_not_hide_the_renewal_of_another() -> None:
+    tracker = ChangeTracker()
+    for revision in range(3):
+        tracker.observe(snapshot(revision), ["absent", KEY], 100 + revision)
+    assert tracker.unchanged_s(KEY, 102) == tracker_after((0, 1), (0, 2), (1, 3)).unchanged_s(KEY, 3) == 0

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hacore.config.directory import check_timing_names, timing_of
 from hacore.documents.schema import Settings
-from hacore.protocol.durations import Timing, TimingError
+from hacore.protocol.durations import Timing, TimingError, start_pause_s
 
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""
@@ -265,3 +265,62 @@ def test_derived_timeouts_outlast_an_election(round_s: float) -> None:
     timing = Timing(round_s=round_s, call_timeout_s=0.1, election_s=4.0)
     assert round(timing.watchdog_s - timing.kill_s, 2) >= round_s + 4.0
     assert timing.offline_delay_s >= 4.0
+
+
+# ------------------------------------------------------------------------------------- examples, calculated by hand
+
+EXAMPLE: dict[str, Any] = {"round_s": 1.5, "call_timeout_s": 0.25, "hardware_s": 3, "missed_rounds": 2, "drift": 0.05}
+
+
+@pytest.mark.parametrize(
+    ("settings", "derived"),
+    [
+        ({}, {"heartbeat_s": 1.5, "watchdog_s": 9, "kill_s": 2.25, "reset_s": 6.5, "lock_ttl_s": 17.14}),
+        ({}, {"offline_s": 3.25, "offline_delay_s": 3.25, "feed_s": 0.75, "long_hardware_s": 3, "long_lead_s": 0}),
+        ({}, {"max_call_s": 5.25 / 9, "search_s": 30, "failure_memory_s": 7680}),
+        ({}, {"failover_s": 24.14, "failover_with_master_s": 26.64}),
+        ({"outage_s": 7}, {"heartbeat_s": 1.75, "watchdog_s": 16.25, "kill_s": 2.25, "offline_delay_s": 14}),
+        ({"outage_s": 20}, {"heartbeat_s": 2}),
+        ({"outage_s": 20, "watchdog_s": 40}, {"heartbeat_s": 1.5, "kill_s": 5}),
+        ({"outage_s": 20, "offline_s": 40}, {"heartbeat_s": 1.5, "offline_delay_s": 60}),
+        ({"outage_s": 20, "offline_delay_s": 50}, {"heartbeat_s": 1.5, "failover_s": 58.5}),
+        ({"heartbeat_s": 4, "offline_s": 4.25}, {"watchdog_s": 11.5}),
+        ({"pause_s": 10}, {"outage_s": 10, "long_hardware_s": 11, "long_lead_s": 19, "watchdog_s": 22.5}),
+        ({"pause_s": 2.5}, {"feed_s": 0.25}),
+        ({"pause_s": 4}, {"feed_s": 0.75}),
+        ({"hardware_s": 0.5}, {"long_hardware_s": 0.5}),
+        ({"election_s": 14.5, "outage_s": 2}, {"watchdog_s": 23.33, "offline_s": 14.5}),
+        ({"round_s": 0.01, "call_timeout_s": 0.01}, {"watchdog_s": 0.21, "offline_delay_s": 0.03}),
+        ({"round_s": 600, "drift": 0, "watchdog_s": 2000, "lock_ttl_s": 2006.5}, {"lock_ttl_s": 2006.5}),
+    ],
+)
+def test_derived_values(settings: dict[str, Any], derived: dict[str, float]) -> None:
+    timing = Timing.from_settings(EXAMPLE | settings | {"newer": 1, "kill_s": 1})
+    assert {name: getattr(timing, name) for name in derived} == pytest.approx(derived)
+    assert Timing(**timing.settings()) == timing
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"lock_ttl_s": 17.13},
+        {"watchdog_s": 21.9, "pause_s": 10},
+        {"offline_delay_s": 5, "outage_s": 2},
+        *({"round_s": 0.009}, {"round_s": 601}, {"monitor_s": 1e6}),
+    ],
+)
+def test_value_just_beyond_its_limit_is_refused(settings: dict[str, Any]) -> None:
+    with pytest.raises(TimingError, match=next(iter(settings))):
+        Timing(**EXAMPLE | settings)
+
+
+def test_times_of_a_failover() -> None:
+    timing = Timing(**EXAMPLE)
+    moments_s = [0, 1.75, 5, 6.5, 6.75, 9, 15.5, 18.89, 20.39, 21.39, 24.14]
+    assert [at_s for at_s, _ in timing.timeline()] == pytest.approx(moments_s)
+    assert [timing.failover_with_power_fencing_s(power_s) for power_s in (2, 60)] == pytest.approx([14.75, 24.14])
+
+
+def test_pauses_double_up_to_a_limit() -> None:
+    assert [start_pause_s(Timing(), failures) for failures in (0, 1, 4, 5000)] == [0, 1, 8, 60]
+    assert [Timing().failback_wait_s(failures) for failures in (1, 4, 5000)] == [60, 480, 3840]

@@ -1,0 +1,121 @@
+"""A host for tests of single facts and actions. The test sets the documents, the clock and the answers."""
+
+from typing import Any, Generic, TypeVar
+
+from hacore.daemons.base import Daemon
+from hacore.documents.schema import dump
+from hacore.lab.sim.cluster_state import MemoryStore
+from hacore.protocol import requests
+from hacore.protocol.durations import Timing
+from hacore.protocol.locks import Lock
+from hacore.protocol.requests import Accepted, Request, RequestGenerator
+from hacore.protocol.table import Action, Fact
+from tests.unit.daemons.drive import drive
+
+A = TypeVar("A")
+D = TypeVar("D", bound=Daemon)
+
+TIMING = Timing(
+    round_s=2,
+    heartbeat_s=3,
+    outage_s=3,
+    offline_s=5,
+    offline_delay_s=10,
+    isolation_s=12,
+    watchdog_s=20,
+    lock_ttl_s=30,
+)
+"""kill_s is 4."""
+TIMEOUT = requests.Unavailable("injected")
+
+
+class ScriptedHost:
+    """Answers from ``answers``, by the type of the request: with a value, or with the result of a function."""
+
+    def __init__(self) -> None:
+        self.store = MemoryStore()
+        self.now_s = 100.0
+        self.delay_s = 0.0
+        """How long each request takes, but for a reading of the clock."""
+        self.asked: list[Request[Any]] = []
+        """The requests of the last call of :meth:`serve`."""
+        self.answers: dict[type, Any] = {
+            requests.WallClock: 0.123,
+            requests.PendingSignals: frozenset(),
+            requests.Read: lambda read: self.store.read(read.prefixes),
+            requests.Transact: lambda request: self.store.transact(request.checks, request.writes),
+            requests.OpenWatchdog: Accepted(),
+            requests.KeepAlive: Accepted(),
+            requests.CloseWatchdog: Accepted(),
+            requests.ResumeWatchdog: requests.NO_DEADLINE,
+            requests.EndOrphans: True,
+            requests.KillServices: True,
+            requests.CollectCheckResults: {},
+        }
+
+    def serve(self, generator: RequestGenerator[A]) -> A:
+        result, self.asked = drive(generator, self._answer)
+        return result
+
+    def _answer(self, request: Request[Any]) -> object:
+        if isinstance(request, requests.Clock):
+            return self.now_s
+        self.now_s += self.delay_s
+        answer = self.answers.get(type(request), ())
+        return answer(request) if callable(answer) else answer
+
+    def put(self, key: str, value: Any) -> int:
+        """Write a document, and return its revision."""
+        self.store.transact({}, {key: value.to_document() if isinstance(value, Lock) else dump(value)})
+        return self.store.revision
+
+    def get_lock(self, key: str) -> Lock:
+        return Lock.from_document(self.store[key])
+
+    def list_asked(self, kind: type[A]) -> list[A]:
+        return [request for request in self.asked if isinstance(request, kind)]
+
+    def list_events(self) -> list[str]:
+        return [request.event for request in self.list_asked(requests.EmitEvent)]
+
+
+class DaemonBench(ScriptedHost, Generic[D]):
+    """Takes the place of a daemon's table."""
+
+    def __init__(self, daemon: D) -> None:
+        super().__init__()
+        self.daemon = daemon
+
+    def enter(self, state: str) -> None:
+        self.daemon.stepper.state = state
+
+    def read(self, *facts: Fact, at_s: float | None = None) -> None:
+        """Let the daemon read what it needs for these facts; with ``at_s``, in a round that begins then."""
+        if at_s is not None:
+            self.now_s = self.daemon.round_start_s = at_s
+        self.serve(self.daemon.read_inputs(facts))
+
+    def holds(self, fact: Fact) -> bool:
+        return bool(self.daemon.evaluators[fact](self.daemon))
+
+    def finds(self, fact: Fact, at_s: float | None = None) -> bool:
+        """Whether the fact holds after a new read."""
+        self.read(fact, at_s=at_s)
+        return self.holds(fact)
+
+    def perform(self, *actions: Action, given: tuple[Fact, ...] = ()) -> None:
+        self.daemon.given = given
+        for action in actions:
+            if generator := self.daemon._find_action_method(action)():
+                self.serve(generator)
+
+    def get_checks(self, *facts: Fact) -> dict[str, int] | None:
+        """Return the revisions by which the store would check the facts."""
+        self.daemon.given = facts
+        return self.daemon.expected_revisions()
+
+    def run_round(self, at_s: float) -> requests.Sleep:
+        self.now_s = at_s
+        sleep = self.serve(self.daemon.run_round())
+        assert sleep
+        return sleep

@@ -1,0 +1,466 @@
+"""The facts and actions of the CRM, one at a time."""
+
+from dataclasses import replace
+
+import pytest
+
+from hacore.daemons.crm import EXPIRY_DELAY_S, POWER_OFF_TIMEOUT_S, Crm
+from hacore.documents.node_reports import CHECKS_REPORT
+from hacore.documents.rules import CheckOfNode, NodeCheck
+from hacore.documents.schema import (
+    COMMANDS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATUS,
+    CheckReport,
+    Commands,
+    FenceDevice,
+    NodeFailure,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+)
+from hacore.documents.service_facts import collect_facts
+from hacore.manager.round import Decision
+from hacore.manager.round_state import Event, NodeObservations
+from hacore.protocol import requests
+from hacore.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, Lock, heartbeat_key
+from hacore.protocol.requests import LeaseMessage, PowerOff, PowerOutcome, Read, Transact
+from hacore.protocol.tables import GRANTED, HEARTBEAT, QUORATE
+from hacore.protocol.tables import crm_table as table
+from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
+
+LOCK, WEB = "lock/agent/n2", "proc:web"
+NODES = ("n1", "n2", "n3")
+WITH_DEVICE = Settings(fencing={"n2": [[FenceDevice("fence_dummy")]]})
+DESCRIPTION = requests.ServiceDescription(False, False, (), ())
+
+
+class CrmBench(DaemonBench[Crm]):
+    """The CRM of n1. It has last seen n2 and n3 at 100 s. n2 has a service, and a lock that expires at 130 s."""
+
+    def __init__(self) -> None:
+        super().__init__(Crm("n1", TIMING))
+        self.answers[requests.DescribeServices] = lambda it: collect_facts(it.snapshot, lambda *_: DESCRIPTION)
+        self.put(MEMBERS, NODES)
+        self.put(RESOURCES, {WEB: Resource("n2")})
+        self.put(STATUS, Status("n1", dict.fromkeys(NODES, "online"), {WEB: ServiceRecord("started", "n2", "7")}))
+        self.read(at_s=99)
+        self.put(LOCK, Lock("n2", 1))
+        self.observe(100, *NODES)
+
+    def observe(self, at_s: float, *alive: str) -> NodeObservations:
+        """Read after heartbeats of n1 and of these nodes."""
+        for node in ("n1", *alive):
+            self.put(heartbeat_key(node), {})
+        self.read(at_s=at_s)
+        return self.daemon.watch.observations
+
+    def mark(self) -> None:
+        """Become master, and mark n2 for fencing at 110 s."""
+        self.enter("master")
+        self.observe(110)
+        assert self.holds(table.CHANGES_NEEDED)
+        self.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES)
+        assert "fence_started" in self.list_events()
+        assert not self.finds(table.CHANGES_NEEDED)
+
+    def power_off(self) -> PowerOff:
+        assert self.finds(table.POWER_OFF_DUE)
+        self.perform(table.CHOOSE_NODE_TO_POWER_OFF, table.POWER_OFF)
+        assert self.list_events() == ["power_off_asked"]
+        return self.list_asked(PowerOff)[0]
+
+    def answer(self, request: PowerOff, failure: str = "") -> None:
+        self.answers[requests.CollectPowerOutcomes] = [PowerOutcome("n2", request.revision, not failure, failure)]
+        self.read()
+        del self.answers[requests.CollectPowerOutcomes]
+
+    def request_leases(self, at_s: float, *nodes: str) -> None:
+        self.answers[requests.CollectLeaseRequests] = [LeaseMessage(node, 5) for node in nodes]
+        assert self.finds(table.LEASE_REQUESTED, at_s)
+
+    def write(self, decision: Decision) -> None:
+        self.daemon.decisions.latest = decision
+        self.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES, given=(table.BASIS_CURRENT,))
+
+
+@pytest.fixture
+def crm() -> CrmBench:
+    return CrmBench()
+
+
+@pytest.fixture
+def fencing(crm: CrmBench) -> CrmBench:
+    crm.put(SETTINGS, WITH_DEVICE)
+    crm.mark()
+    return crm
+
+
+# ------------------------------------------------------------------------------------------------------------ nodes
+
+
+def test_new_crm_assumes_nothing() -> None:
+    crm = DaemonBench(Crm("n1", TIMING))
+    assert set(filter(crm.holds, Crm.evaluators)) == {table.LOCK_EXPIRED}
+    assert crm.get_checks(table.MANAGER_LOCK_SEEN) == {MANAGER_LOCK_KEY: 0}
+
+
+@pytest.mark.parametrize(
+    ("condition", "at_s"), [("online", 105), ("lost", 110), ("expired", 130), ("overdue", 280), ("gone_long", 3700)]
+)
+def test_condition_of_a_silent_node_changes_on_time(crm: CrmBench, condition: str, at_s: float) -> None:
+    crm.put(MEMBERS, ["n1"])  # a removed node is watched while the status has it
+    assert ("n2" in getattr(crm.observe(at_s - 0.5), condition)) == (condition == "online")
+    assert ("n2" in getattr(crm.observe(at_s), condition)) != (condition == "online")
+
+
+def test_new_member_is_online_from_its_second_heartbeat_until_its_departure(crm: CrmBench) -> None:
+    crm.put(MEMBERS, ["n4"])
+    assert ["n4" in crm.observe(at_s, "n4").online for at_s in (101, 102)] == [False, True]
+    crm.put(heartbeat_key("n4"), {DEPARTED: True})
+    assert (crm.observe(103).online, crm.observe(103).departed) == ({*NODES}, {"n4"})
+
+
+def test_outage_of_the_store_is_not_the_silence_of_a_node(crm: CrmBench) -> None:
+    crm.answers[Transact] = TIMEOUT
+    crm.run_round(101)
+    crm.put(MEMBERS, [*NODES, "n4"])
+    assert [crm.observe(at_s).online for at_s in (107, 110.5, 111)] == [{*NODES}, {*NODES}, {"n1"}]
+    assert ["n2" in crm.observe(at_s).lost for at_s in (115.5, 116)] == [False, True]
+
+
+def test_failure_counts_for_a_while_after_the_return_of_its_node(crm: CrmBench) -> None:
+    crm.put(STATUS, Status(failures={"n1": {"": 1}, "n4": {"": 1}}))
+    assert crm.observe(100).fresh_failures == {NodeFailure("n1")}
+    assert not crm.observe(101).fresh_failures
+    assert [len(crm.observe(at_s).overcome_failures) for at_s in (159, 160)] == [0, 1]
+    assert [len(crm.observe(at_s).forgotten_failures) for at_s in (7779, 7780)] == [0, 1]
+
+
+def test_failed_or_invalid_read_is_no_evidence(crm: CrmBench) -> None:
+    crm.put(STATUS, "damaged")
+    assert "n2" not in crm.observe(200).expired
+    assert not crm.holds(QUORATE)
+    crm.put(STATUS, Status())
+    assert crm.finds(QUORATE)
+    crm.answers[Read] = TIMEOUT
+    assert not crm.finds(QUORATE)
+
+
+# ----------------------------------------------------------------------------------------------------------- leases
+
+
+def test_unlisted_crm_needs_a_listed_peers_report_about_this_revision(crm: CrmBench) -> None:
+    earlier, revision = crm.store[LOCK].revision, crm.put(LOCK, Lock("n2", peers=("n2", "n3")))
+    crm.observe(100)
+    crm.put("expiry/n1", {"n2": revision})
+    crm.put("expiry/n3", {"n2": earlier, "n1": revision})
+    assert "n2" not in crm.observe(1000).expired
+    crm.put("expiry/n3", {"n2": revision})
+    assert "n2" in crm.observe(1000).expired
+
+
+def test_unlisted_crm_counts_from_the_end_of_the_grace_period(crm: CrmBench) -> None:
+    crm.put(LOCK, Lock("n2", peers=("n2",), grace_s=1))
+    assert ["n2" in crm.observe(at_s).expired for at_s in (100, 130.5, 131)] == [False, False, True]
+
+
+@pytest.mark.parametrize(("master", "is_reported"), [("n3", True), ("n1", False), ("", False)])
+def test_expiry_is_reported_once_to_an_unlisted_master(crm: CrmBench, master: str, is_reported: bool) -> None:
+    crm.put(MANAGER_LOCK_KEY, Lock(master))
+    report = {"n2": crm.put(LOCK, Lock("n2", peers=("n1", "n2")))}
+    for at_s, written in ((100, None), (129, None), (130, report if is_reported else None), (131, None)):
+        crm.observe(at_s)
+        crm.perform(HEARTBEAT)
+        assert crm.list_asked(Transact)[0].writes.get("expiry/n1") == written
+
+
+def test_expiry_is_not_reported_for_a_revision_that_was_not_timed(crm: CrmBench) -> None:
+    crm.put(MANAGER_LOCK_KEY, Lock("n3"))
+    crm.observe(130)
+    crm.put(LOCK, Lock("n2", peers=("n1", "n2")))
+    crm.put(STATUS, "damaged")
+    crm.observe(131)
+    assert crm.serve(crm.daemon.make_reports()) == {}
+
+
+def test_agreement_restarts_the_count_after_the_request_has_arrived(crm: CrmBench) -> None:
+    crm.delay_s = 1
+    crm.request_leases(112, "n3", "n2", "n1")
+    crm.delay_s = 0
+    crm.perform(table.DROP_LEASE_REQUEST, table.RESTART_LOCK_COUNT, table.AGREE)
+    assert crm.asked == [requests.SendAgreement("n2", 5)]
+    crm.perform(table.DROP_LEASE_REQUEST)
+    assert not crm.finds(table.LEASE_REQUESTED)
+    assert crm.asked == []
+    assert (crm.observe(114).lost, crm.observe(114).online) == ({"n3"}, {"n1"})
+    assert ["n2" in crm.observe(at_s).expired for at_s in (142.5, 143)] == [False, True]
+
+
+def test_marked_or_isolated_requester_is_recognized(fencing: CrmBench) -> None:
+    for at_s, node, facts in ((111, "n3", (False, False)), (114.5, "n2", (True, False)), (115, "n2", (True, True))):
+        fencing.request_leases(at_s, node)
+        assert (fencing.holds(table.REQUESTER_MARKED), fencing.holds(table.REQUESTER_ISOLATED)) == facts
+    fencing.put(STATUS, "damaged")
+    assert not fencing.finds(table.REQUESTER_ISOLATED)
+
+
+def test_departing_crm_stays_in_silence_while_it_is_asked(crm: CrmBench) -> None:
+    crm.perform(HEARTBEAT)
+    assert crm.store["heartbeat/n1"].value == {"by": "crm", "at_s": 0.1, "extends_leases": True}
+    assert not crm.finds(table.DEPARTURE_PENDING)
+    crm.daemon.signals = frozenset({"shutdown"})
+    assert crm.finds(table.DEPARTURE_PENDING)
+    crm.perform(HEARTBEAT)
+    assert not crm.finds(table.DEPARTURE_PENDING, at_s=104)
+    crm.perform(HEARTBEAT)
+    assert crm.asked == []
+    crm.request_leases(104, "n2")
+    crm.perform(table.AGREE)
+    assert crm.finds(table.DEPARTURE_PENDING)
+    crm.answers[Read] = TIMEOUT
+    crm.read(table.DEPARTURE_PENDING)
+    assert not crm.daemon.has_written_heartbeat
+
+
+# ------------------------------------------------------------------------------------------------- the manager lock
+
+
+@pytest.mark.parametrize(("owner", "free_s"), [("", 100), ("n1", 100), ("n2", 110), ("n3", 130)])
+def test_manager_lock_is_taken_early_only_from_a_lost_node_with_a_device(
+    crm: CrmBench, owner: str, free_s: float
+) -> None:
+    crm.put(SETTINGS, WITH_DEVICE)
+    revision = crm.put(MANAGER_LOCK_KEY, Lock(owner))
+    for at_s in (100, 109.5, 110, 129.5, 130):
+        assert crm.finds(table.LOCK_EXPIRED, at_s) == (at_s >= free_s)
+    assert crm.get_checks(table.MANAGER_LOCK_SEEN) == {MANAGER_LOCK_KEY: revision}
+
+
+@pytest.mark.parametrize(("signals", "event"), [((), "lock_released_idle"), (("restart",), "lock_released")])
+def test_manager_lock_is_taken_renewed_and_released(crm: CrmBench, signals: tuple[str, ...], event: str) -> None:
+    crm.daemon.signals = frozenset(signals)
+    for action, lock, events in (
+        (table.TAKE_MANAGER_LOCK, Lock("n1", 1, 0, 30), ["lock_acquired"]),
+        (table.RENEW_MANAGER_LOCK, Lock("n1", 1, 1, 30), []),
+        (table.RELEASE_MANAGER_LOCK, Lock("", 1, 1, 30), [event]),
+    ):
+        crm.perform(action, given=(table.TOKEN_CURRENT,))
+        assert (crm.get_lock(MANAGER_LOCK_KEY), crm.list_events()) == (lock, events)
+
+
+def test_deposed_master_does_not_adopt_the_token_of_its_successor(crm: CrmBench) -> None:
+    crm.run_round(100)
+    crm.put(MANAGER_LOCK_KEY, Lock("n3", 2))
+    crm.observe(110)
+    crm.perform(table.CHOOSE_CHANGES)
+    for action in (table.WRITE_CHANGES, table.TAKE_AGENT_LOCK, table.TAKE_MANAGER_LOCK, table.RELEASE_MANAGER_LOCK):
+        crm.perform(action, given=(table.TOKEN_CURRENT,))
+        assert (crm.holds(GRANTED), crm.list_events()) == (False, [])
+    crm.perform(table.FORGET_MASTER_STATE)
+    assert not crm.holds(table.CHANGES_NEEDED)
+
+
+def test_master_that_is_elected_again_decides_again(crm: CrmBench) -> None:
+    crm.enter("master")
+    for _ in range(3):
+        crm.observe(110)
+        assert crm.holds(table.CHANGES_NEEDED)
+        crm.perform(table.FORGET_MASTER_STATE)
+
+
+def test_only_a_master_decides(crm: CrmBench) -> None:
+    for state in ("standby", "master", "standby"):
+        crm.enter(state)
+        assert not crm.observe(110).repeated
+        assert crm.holds(table.CHANGES_NEEDED) == (state == "master")
+        assert crm.daemon.turn == (1 if state == "master" else 2)
+
+
+def test_election_counts_for_one_round(crm: CrmBench) -> None:
+    crm.run_round(101)
+    assert "daemon_state" in crm.list_events()
+    observations = [crm.observe(at_s) for at_s in (101, 102, 102)]
+    assert [(it.elected, it.repeated) for it in observations] == [(True, True), (False, False), (False, True)]
+
+
+def test_master_is_needed_only_while_there_is_work(crm: CrmBench) -> None:
+    assert crm.finds(table.ELIGIBLE)
+    crm.enter("master")
+    assert not crm.finds(table.RETIRE_DUE, at_s=500)
+    crm.put(RESOURCES, {})
+    crm.put(STATUS, Status())
+    assert [crm.finds(table.RETIRE_DUE, at_s) for at_s in (680, 680.5)] == [False, True]
+    crm.enter("standby")
+    assert (crm.finds(table.ELIGIBLE), crm.holds(table.RETIRE_DUE)) == (False, False)
+
+
+# -------------------------------------------------------------------------------------------------------- decisions
+
+
+def test_decision_is_repeated_only_after_a_change_that_matters(fencing: CrmBench) -> None:
+    decision = fencing.daemon.decisions.latest
+    fencing.put(LOCK, Lock("n2", 1, 1))
+    fencing.observe(110)
+    assert fencing.daemon.decisions.latest is decision
+    fencing.put(COMMANDS, Commands())
+    fencing.read()
+    assert fencing.daemon.decisions.latest is not decision
+    assert not fencing.list_asked(requests.DescribeServices)
+    fencing.put(LOCK, Lock(FENCING_OWNER))
+    assert fencing.finds(table.CHANGES_NEEDED)
+
+
+def test_round_keeps_unknown_fields_and_announces_its_decisions(crm: CrmBench) -> None:
+    crm.put(STATUS, {**crm.store[STATUS].value, "newer": 1})
+    crm.observe(110)
+    assert crm.run_round(110).since == crm.store[STATUS].revision
+    assert crm.store[STATUS].value["newer"] == 1
+    assert [row.target for row in crm.list_asked(requests.RowFired) if row.decisions] == ["master.writing"]
+
+
+def test_deferred_event_is_reported_once_after_the_round(crm: CrmBench) -> None:
+    crm.write(Decision({}, {}, (Event("late", {}, after_round=True),), "", ""))
+    for count in (1, 0):
+        crm.run_round(101)
+        assert crm.list_events().count("late") == count
+
+
+def test_crm_wakes_up_when_a_failover_can_continue(crm: CrmBench) -> None:
+    crm.daemon.watch.tracker.observe(crm.store.read(("",)), ["heartbeat/n4"], 50)  # a node that is lost already
+    crm.put(MEMBERS, [*NODES, "n4"])
+    crm.put(SETTINGS, WITH_DEVICE)
+    crm.put(MANAGER_LOCK_KEY, Lock("n3", lifetime_s=99))
+    wakes_s = [crm.run_round(at_s).until_s for at_s in (101, 109.5, 110, 129.5, 199)]
+    assert wakes_s == [104, 110 + EXPIRY_DELAY_S, 113, 130 + EXPIRY_DELAY_S, 200 + EXPIRY_DELAY_S]
+
+
+def test_crm_does_not_wake_up_early_during_an_outage(crm: CrmBench) -> None:
+    crm.put(SETTINGS, WITH_DEVICE)
+    crm.answers[Transact] = TIMEOUT
+    assert crm.run_round(109.5).until_s == 111.5
+    crm.answers[requests.PendingSignals] = frozenset({"restart"})
+    assert crm.serve(crm.daemon.run_round()) is None
+
+
+@pytest.mark.parametrize("excuse", ["", "lock", "outage", "shutdown"])
+def test_missing_lrm_is_reported_unless_it_has_an_excuse(crm: CrmBench, excuse: str) -> None:
+    crm.put(STATUS, Status(services={WEB: ServiceRecord("started", "n1", "7")}))
+    crm.daemon.granted, crm.daemon.signals = excuse != "outage", frozenset({excuse})
+    crm.put("lock/agent/n1", Lock("n1" if excuse == "lock" else "", lifetime_s=99))
+    for at_s in range(100, 165, 5):
+        crm.read(at_s=at_s)
+        reports = crm.serve(crm.daemon.make_reports())
+    assert ("defects/n1" in reports) == (not excuse)
+
+
+# ---------------------------------------------------------------------------------------------------------- fencing
+
+
+def test_lock_of_a_marked_node_is_taken_as_it_was_seen_to_expire(crm: CrmBench) -> None:
+    crm.mark()
+    for at_s in (129.5, 130):
+        crm.observe(at_s)
+        assert (crm.holds(table.FENCE_LOCK_DUE), crm.holds(table.POWERED_OFF)) == (at_s == 130, False)
+    seen = {key: crm.store[key].revision for key in (STATUS, LOCK)}
+    crm.perform(table.CHOOSE_NODE_TO_FENCE, table.TAKE_AGENT_LOCK, given=(table.MARK_WRITTEN, table.AGENT_LOCK_SEEN))
+    assert crm.asked[0] == Transact(seen, {LOCK: Lock(FENCING_OWNER, 2, 0, 30).to_document()})
+    assert crm.list_events() == ["lock_acquired"]
+
+
+def test_power_off_counts_from_its_answer_until_the_lock_changes(fencing: CrmBench) -> None:
+    request = fencing.power_off()
+    assert (fencing.finds(table.POWERED_OFF), fencing.holds(table.POWER_OFF_DUE)) == (False, False)
+    fencing.answer(request)
+    assert (fencing.holds(table.POWERED_OFF), fencing.holds(table.FENCE_LOCK_DUE)) == (True, False)
+    assert fencing.list_events() == ["powered_off"]
+    assert fencing.get_checks(table.LOCK_UNTOUCHED) == {LOCK: fencing.store[LOCK].revision}
+    fencing.put(LOCK, Lock("n2", 2))
+    assert not fencing.finds(table.POWERED_OFF)
+    assert not fencing.list_asked(requests.CollectPowerOutcomes)
+
+
+def test_answer_to_an_earlier_power_off_does_not_count(fencing: CrmBench) -> None:
+    earlier = fencing.power_off()
+    fencing.put(LOCK, Lock("n2", 2))
+    current = fencing.power_off()
+    fencing.answer(earlier)
+    assert not fencing.holds(table.POWERED_OFF)
+    assert "too late" in fencing.list_asked(requests.EmitEvent)[0].fields["reason"]
+    fencing.answer(current)
+    assert fencing.holds(table.POWERED_OFF)
+
+
+def test_failed_power_off_is_repeated_after_a_pause(fencing: CrmBench) -> None:
+    fencing.answer(fencing.power_off(), failure="no route")
+    assert not fencing.holds(table.POWERED_OFF)
+    assert fencing.list_asked(requests.EmitEvent)[0].fields == {"node": "n2", "reason": "no route"}
+    assert [fencing.observe(at_s).power_off_requested for at_s in (289.5, 290)] == [{"n2"}, set()]
+
+
+@pytest.mark.parametrize(("at_s", "until_s"), [(129.5, 130), (130, 130 + POWER_OFF_TIMEOUT_S)])
+def test_power_off_may_last_until_the_lock_expires(fencing: CrmBench, at_s: float, until_s: float) -> None:
+    fencing.perform(table.CHOOSE_NODE_TO_POWER_OFF)
+    fencing.observe(at_s)
+    fencing.perform(table.POWER_OFF)
+    assert fencing.list_asked(PowerOff)[0].until_s == until_s
+
+
+@pytest.mark.parametrize("has_renewed", [False, True])
+def test_confirmation_counts_only_for_the_lock_as_it_was_read(fencing: CrmBench, has_renewed: bool) -> None:
+    fencing.answer(fencing.power_off(), failure="no route")
+    decision = Decision({}, {LOCK: fencing.store[LOCK].revision}, (), "", "", confirmed_off=frozenset({"n2"}))
+    if has_renewed:
+        fencing.put(LOCK, Lock("n2", 1, 1))
+    fencing.write(decision)
+    assert fencing.holds(GRANTED) == ("n2" in fencing.observe(1000).powered_off) != has_renewed
+    fencing.put(LOCK, Lock("n2", 2))
+    assert not fencing.observe(1000).powered_off
+
+
+def test_power_off_of_a_holder_is_forgotten_even_if_the_write_has_no_answer(fencing: CrmBench) -> None:
+    fencing.answer(fencing.power_off())
+    fencing.answers[Transact] = TIMEOUT
+    fencing.write(Decision({}, {}, (), "", "", holders=frozenset({"n2"})))
+    assert not fencing.observe(110).powered_off
+
+
+# ------------------------------------------------------------------------------------- unusual documents and timing
+
+
+def test_invalid_settings_do_not_end_the_crm(crm: CrmBench) -> None:
+    crm.put(SETTINGS, "damaged")
+    crm.put(STATUS, "damaged")
+    for count in (2, 0):
+        crm.run_round(101)
+        assert crm.list_events().count("document_error") == count
+    crm.put(SETTINGS, {})
+    crm.read()
+    assert crm.list_events() == []
+
+
+def test_node_is_not_overdue_before_it_is_lost(crm: CrmBench) -> None:
+    crm.daemon.watch.timing = replace(TIMING, reboot_s=1)
+    assert not crm.observe(109).overdue
+
+
+def test_failure_of_a_check_is_not_overcome_while_it_lasts(crm: CrmBench) -> None:
+    crm.put(RULES, {"gateway": NodeCheck([WEB], CheckOfNode("ping"))})
+    crm.put(CHECKS_REPORT.key("n1"), {"gateway": CheckReport("failing", id=1, failed_after=["n2"])})
+    crm.put(CHECKS_REPORT.key("n2"), {"gateway": CheckReport("passing", passed_after={"n1": 1})})
+    (failure,) = crm.observe(100).failing_checks
+    crm.put(STATUS, Status(failures={"n1": {failure.sid: 1}}))
+    assert not any(crm.observe(at_s, "n2").overcome_failures for at_s in (100, 200))
+
+
+def test_service_with_an_invalid_configuration_keeps_its_record(crm: CrmBench) -> None:
+    crm.enter("master")
+    crm.read()
+    crm.put(RESOURCES, {WEB: "damaged"})
+    crm.read(at_s=101)
+    crm.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES)
+    assert crm.store[STATUS].value["services"][WEB]["state"] == "started"
