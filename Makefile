@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long confirm-proof mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long confirm-proof mutants code-mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -34,6 +34,9 @@ confirm-proof: setup ## Export all obligations of the proof to build/proof, and 
 
 mutants: setup ## Check that the model kills the listed mutants of the tables
 	@$(BIN)/hacore protocol mutants
+
+code-mutants: setup ## Check that the tests catch the mutants of the safety code; MODULES=leases selects some
+	@PYTHONHASHSEED=0 $(BIN)/python -m tools.mutation $(MODULES)
 
 faults: setup ## Simulate 500 clusters with random faults, a day each
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440

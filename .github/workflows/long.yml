@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-long, check-long, confirm-proof, mutants, faults]
+        target: [test-long, check-long, confirm-proof, mutants, code-mutants, faults]
     container:
       image: python:3.11-bookworm
       options: --privileged --init # tests make namespaces, mounts and control groups

@@ -163,7 +163,8 @@ def test_arming_is_reported_after_its_effects(state: str, event: str) -> None:
 
 def test_steps_are_recorded_and_their_command_is_not_refused() -> None:
     decision = DisarmCase("", "", "", command="disarm-ha freeze").build_cluster().decide()
-    assert len([step for step in decision.row_decisions if step.row in DISARM.by_id]) == 2
+    rows = [step.row for step in decision.row_decisions if step.row in DISARM.by_id]
+    assert rows == ["disarm.armed.request", "disarm.deferred.start"]
     assert "command_refused" not in event_kinds(decision)
 
 

@@ -413,14 +413,15 @@ def begin_node_steps(cluster: ClusterState) -> RoundState:
     return state
 
 
-def test_changes_of_nodes_are_recorded_online_ones_first() -> None:
+@pytest.mark.parametrize(("new", "lost"), [("n1", "n2"), ("n2", "n1")])
+def test_changes_of_nodes_are_recorded_online_ones_first(new: str, lost: str) -> None:
     cluster = ClusterState()
-    del cluster.status.nodes["n2"]
-    cluster.observations = replace(cluster.observations, online=frozenset({"n2", "n3"}))
-    assert begin_round(cluster).lrm("n2").mode == "active"
+    del cluster.status.nodes[new]
+    cluster.observations = replace(cluster.observations, online=frozenset({new, "n3"}))
+    assert begin_round(cluster).lrm(new).mode == "active"
     decision = cluster.decide()
-    assert [it.subject for it in decision.row_decisions] == ["n2", "n1"]
-    assert decision.writes[STATUS]["failures"] == {"n1": {"": 1}}
+    assert [it.subject for it in decision.row_decisions] == [new, lost]
+    assert decision.writes[STATUS]["failures"] == {lost: {"": 1}}
 
 
 @pytest.mark.parametrize("condition", ["lost", "expired", "off", "fenced"])
