@@ -264,7 +264,8 @@ def test_job_has_the_releases_and_declarations_of_its_service() -> None:
 def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> None:
     cancelled = ServiceRecord("migrate", "n1", "8", cancellation="late")
     duties = node_duties(record_on("n1", "started", cancellation="late"), record_on("n1", "migrate"), cancelled)
-    assert (duties.monitored_services, duties.cancelled_moves) == ({"proc:0"}, {"8"})
+    assert duties.monitored_services == {"proc:0"}
+    assert duties.cancelled_moves == {"8"}
 
 
 @pytest.mark.parametrize("operation", [PACKAGE_UPGRADE, "backup"])

@@ -122,7 +122,8 @@ def test_new_member_is_online_from_its_second_heartbeat_until_its_departure(crm:
     crm.put(MEMBERS, ["n4"])
     assert ["n4" in crm.observe(at_s, "n4").online for at_s in (101, 102)] == [False, True]
     crm.put(heartbeat_key("n4"), {DEPARTED: True})
-    assert (crm.observe(103).online, crm.observe(103).departed) == ({*NODES}, {"n4"})
+    assert crm.observe(103).online == {*NODES}
+    assert crm.observe(103).departed == {"n4"}
 
 
 def test_outage_of_the_store_is_not_the_silence_of_a_node(crm: CrmBench) -> None:
@@ -197,7 +198,8 @@ def test_agreement_restarts_the_count_after_the_request_has_arrived(crm: CrmBenc
     crm.perform(table.DROP_LEASE_REQUEST)
     assert not crm.finds(table.LEASE_REQUESTED)
     assert crm.asked == []
-    assert (crm.observe(114).lost, crm.observe(114).online) == ({"n3"}, {"n1"})
+    assert crm.observe(114).lost == {"n3"}
+    assert crm.observe(114).online == {"n1"}
     assert ["n2" in crm.observe(at_s).expired for at_s in (142.5, 143)] == [False, True]
 
 

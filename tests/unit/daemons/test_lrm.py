@@ -764,7 +764,7 @@ def test_kill_forgets_workers_and_makes_checks_due(lrm: LrmBench) -> None:
     lrm.spawn()
     lrm.daemon.jobs.workers.outcomes = (Outcome("7", WEB, "success"),)
     lrm.perform(table.KILL_SERVICES)
-    assert not lrm.daemon.jobs.workers.outcomes
+    assert list(lrm.daemon.jobs.workers.outcomes) == []
     assert lrm.finds(table.JOB_READY)
 
 

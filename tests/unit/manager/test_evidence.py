@@ -95,7 +95,7 @@ def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> No
     cluster.add_service(WEB, ServiceRecord("started", "n2", "7"))
     cluster.lrms["n2"] = LrmStatus("active", results={"7": "down"}, holders={"7": "n1"})
     decision = cluster.decide()
-    assert (decision.holders, decision.writes[STATUS]["services"][WEB]["node"]) == ({"n1"}, "n1")
+    assert ({*decision.holders}, decision.writes[STATUS]["services"][WEB]["node"]) == ({"n1"}, "n1")
     assert only_event(decision, "service_followed") == {"sid": WEB, "node": "n2", "target": "n1"}
 
 
@@ -193,7 +193,7 @@ def test_service_waits_until_the_holder_of_its_disk_has_no_record(master: Admiss
     assert not master.events
     assert B in admit_nothing(master)
     del master.cluster.resources[A]
-    assert master.get_effective(B)
+    assert master.get_effective(B).config == {"disks": "xy"}
     assert ([*master.decide()], [*master.cluster.status.services], [*master.admitted]) == ([B], [A], [A])
     del master.cluster.status.services[A]
     assert (master.decide(), [*master.cluster.status.services]) == ({}, [B])

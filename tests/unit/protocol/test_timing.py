@@ -297,7 +297,8 @@ EXAMPLE: dict[str, Any] = {"round_s": 1.5, "call_timeout_s": 0.25, "hardware_s":
 def test_derived_values(settings: dict[str, Any], derived: dict[str, float]) -> None:
     timing = Timing.from_settings(EXAMPLE | settings | {"newer": 1, "kill_s": 1})
     assert {name: getattr(timing, name) for name in derived} == pytest.approx(derived)
-    assert Timing(**timing.settings()) == timing
+    complete: dict[str, Any] = timing.settings()
+    assert Timing(**complete) == timing
 
 
 @pytest.mark.parametrize(
