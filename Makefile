@@ -113,7 +113,6 @@ diagrams: setup ## Draw the tables into diagrams/
 pages: setup ## Generate the reference and the other pages that are derived from the code
 	@$(BIN)/python -m tools.pages.reference
 	@$(BIN)/python -m tools.pages.pve_deviations
-	@$(BIN)/python -m model_check.tla.tables_module > spec/Tables.tla
 
 docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes
 	@$(BIN)/hacore protocol coverage --write

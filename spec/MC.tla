@@ -1,7 +1,7 @@
 ---------------------------------- MODULE MC ----------------------------------
-(* The module that TLC checks with each configuration in models/ and must_fail/. Its    *)
+(* The module that TLC checks with the configurations whose names begin with MC. Its    *)
 (* definitions only leave out behaviours, so that TLC finishes or gets far enough.      *)
-EXTENDS Weakened, TLC
+EXTENDS Weakened, RefinesCore, TLC
 
 CrmSymmetry == Permutations(Crm)
 Symmetry == Permutations(Node) \cup CrmSymmetry
@@ -15,6 +15,7 @@ ShortRuns ==  \* enough to find a violation
 (* For a failover of several services: all of them run on a node that fails for good.   *)
 FailoverSpec == LiveSpec /\ \A s \in Service : runs[s] \cap Failing # {}
 StaysOff(n) == FALSE
+OnlyOff == {OffNode}
 
 (* For simulation. If every fault is possible in every step, random runs hardly ever    *)
 (* start a service. So faults come in episodes, and crashes only at the end of one.     *)

@@ -2,18 +2,25 @@
 (* The properties of module HACluster. Their names are those that hacore's other checks *)
 (* use. Two properties cannot be expressed here: that a request is executed only once   *)
 (* (request ids are single bits), and that no healthy node is reset (steps take no      *)
-(* time, so none is ever late).                                                         *)
+(* time, so none is ever late). OneMaster would only repeat the guard HasToken;         *)
+(* must_fail/MCOldMaster.cfg shows why that guard is needed.                            *)
 EXTENDS HACluster
 
 IsUntouched(s) == record[s].state \in {"freeze", "new"}
 MayRunUnguarded(s, n) == IsUntouched(s) \/ n \in record[s].target
 Workers(n) == node[n].jobs \cup node[n].orphans
+
+Phases == WaitingPhases \cup {
+  "active.working", "active.lock_answered", "active.closing_to_exit", "active.releasing_to_exit",
+  "lost_agent_lock", "lost.retake_answered", "lost.closing_to_exit", "lost.kill_answered", "lost.releasing",
+  "exited", "off"}
+ServiceStates == {"new", "started", "fence", "recovery", "request_stop", "stopped", "freeze", "migrate"}
 Jobs == [service : Service, kind : {"start", "stop", "migrate"}, target : SUBSET Node]
 Records == [state : ServiceStates, home : Node, target : SUBSET Node, acked : BOOLEAN,
             answer : {"none", "success", "failure"}]
 
 TypeOK ==
-  /\ node \in [Node -> [phase : LrmStates \cup {"off"}, reset : 0..W+R, due : 0..W, release_requested : BOOLEAN,
+  /\ node \in [Node -> [phase : Phases, reset : 0..W+R, due : 0..W, release_requested : BOOLEAN,
                         jobs : SUBSET Jobs, orphans : SUBSET Jobs, writes : SUBSET Service, reset_needed : BOOLEAN,
                         lease : [needed : SUBSET Crm, due : 0..W, agreed : SUBSET Crm]]]
   /\ runs \in [Service -> SUBSET Node]
@@ -45,47 +52,14 @@ NoLateWrite ==  \* No write of a killed service can reach shared storage once th
   \A n \in Node : \A s \in node[n].writes :
     n \in Places(s) /\ record[s].state \notin {"recovery", "stopped"} /\ runs[s] \subseteq {n}
 
-OneMaster ==  \* Only the owner of the manager lock changes records.
-  [][\A c \in Crm : plan[c] # {} /\ plan'[c] = {} /\ record' # record => c = master]_vars
-
 FrozenUntouched ==  \* A frozen service is not moved, and no worker is started for it.
   [][\A s \in Service : record[s].state = "freeze" /\ record'[s].state = "freeze" =>
        /\ record'[s].home = record[s].home
        /\ \A n \in Node : \A job \in node'[n].jobs \ node[n].jobs : job.service # s]_vars
 
-SafeWatchdogClose ==  \* A watchdog is closed only if no worker is pending and each running service may run unguarded.
-  [][\A n \in Node : node[n].reset > 0 /\ node'[n].reset = 0 /\ node'[n].phase # "off" =>
-       Workers(n) = {} /\ \A s \in Service : n \in runs[s] => MayRunUnguarded(s, n)]_vars
-----------------------------------------------------------------------------
-(* Every step follows rows of the tables.                                               *)
-(*                                                                                      *)
-(* A step of an LRM represents one row or several successive ones, of which at most one *)
-(* has an effect outside the process, heartbeats aside. The end of a node and the start *)
-(* of a process are not steps of an LRM. A step of a service represents one row, or     *)
-(* several that the master applies in one transaction: those in between pass through    *)
-(* states in which no row lets a service stay.                                          *)
-
-Targets(states, rows) == {row[3] : row \in {row \in rows : row[2] \in states}}
-RECURSIVE Reachable(_, _)
-Reachable(states, rows) ==
-  LET more == states \cup Targets(states, rows) IN IF more = states THEN states ELSE Reachable(more, rows)
-
-SilentRows == {row \in LrmRows : row[4] \in {"", "HEARTBEAT"}}
-LrmMoves == [from \in LrmStates |->
-  LET before == Reachable({from}, SilentRows)
-  IN before \cup Reachable(Targets(before, LrmRows \ SilentRows), SilentRows)]
-
-StayingRows == {row \in ServiceRows : row[2] = row[3] /\ row[1] # "service.request_start.no_room"}  \* here memory is no limit
-TransientRows == {row \in ServiceRows : \A other \in StayingRows : row[2] # other[2]}
-ServiceMoves == [from \in ServiceStates |-> Reachable(Targets({from}, ServiceRows), TransientRows)]
-
-LrmStepsAreRows ==
-  [][\A n \in Node : LET from == node[n].phase  to == node'[n].phase IN
-       from \in {"off", "exited"} \/ to \in {"off"} \cup LrmMoves[from] \/ LrmDies(n)]_vars
-
-ServiceStepsAreRows ==
-  [][\A s \in Service : LET from == record[s].state  to == record'[s].state IN
-       from = to \/ to \in ServiceMoves[from]]_vars
+SafeWatchdogClose ==  \* A watchdog that ends leaves no worker, and only services that may run unguarded.
+  [][\A n \in Node : node[n].reset > 0 /\ node'[n].reset = 0 =>
+       Workers(n)' = {} /\ \A s \in Service : n \in runs'[s] => MayRunUnguarded(s, n)]_vars
 ----------------------------------------------------------------------------
 (* Liveness: once nothing fails any more, something good eventually happens.            *)
 
@@ -107,8 +81,7 @@ MasterEmerges ==  \* Some CRM becomes master.
 (* The proof with Z3 is about the tables.                                               *)
 
 THEOREM Spec => [](TypeOK /\ SingleOwner /\ ResetBeforeTakeover /\ FenceBeforeRecover /\ NoLateWrite)
-THEOREM Spec => OneMaster /\ FrozenUntouched /\ SafeWatchdogClose
-THEOREM Spec => LrmStepsAreRows /\ ServiceStepsAreRows
+THEOREM Spec => FrozenUntouched /\ SafeWatchdogClose
 THEOREM ASSUME Survivors \cap Node # {}, Survivors \cap Crm # {},
                Cardinality(Service) = 1,  \* see README.md
                W > 1,  \* otherwise no tick fits between two renewals

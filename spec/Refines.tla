@@ -1,7 +1,7 @@
 -------------------------------- MODULE Refines --------------------------------
 (* Checks that the daemons' tables implement HACluster. Module Model is generated from  *)
-(* the tables. Each of its steps must be a step of HACluster, or two of its steps at    *)
-(* once.                                                                                *)
+(* the tables, and so is module Tables, which defines ShownAs (the LRM's state to which *)
+(* a phase belongs) and Targets (the state to which a row of the service table leads).  *)
 (*                                                                                      *)
 (* The first part maps a state of Model to a state of HACluster. Model has more detail: *)
 (* that an answer is under way, that a job has been chosen but not started, or to which *)
@@ -11,7 +11,6 @@ EXTENDS Model, Tables
 
 CONSTANT Features  \* of HACluster: those for which Model's configuration has events
 
-ShownAs == [phase \in LrmStates |-> CHOOSE shown \in DOMAIN LrmWithin : phase \in LrmWithin[shown]]
 Phase(n) ==
   CASE lrm[n] = "wait.watchdog_answered" ->
          IF watchdog_accepted[n] THEN "wait.watchdog_answered" ELSE "wait_for_agent_lock"
@@ -79,8 +78,7 @@ Record(named, home, to, acked_generation, reported) == [
                [] OTHER -> "none"]
 Documents == [s \in Service |-> Record(state[s], node_of[s], Target(s), acknowledged[s], published_outcome[s])]
 
-WrittenRows == {row \in ServiceRows : row[3] # "request_start"}
-StateAfter == [id \in {row[1] : row \in WrittenRows} |-> (CHOOSE row \in WrittenRows : row[1] = id)[3]]
+StateAfter == [row \in {row \in DOMAIN Targets : Targets[row] # "request_start"} |-> Targets[row]]
 PlannedRecord(m) ==
   LET s == plan_service[m]
       Planned(home, to) == Record(StateAfter[plan[m]], home, to, read_generation[m], "none")
@@ -108,25 +106,9 @@ Abstract == INSTANCE HACluster WITH  \* with every possible fault
   node <- mapped.node, runs <- mapped.runs, lock <- mapped.lock, mode <- mapped.mode, record <- mapped.record,
   plan <- mapped.plan, master <- mapped.master, stable <- FALSE
 
-----------------------------------------------------------------------------
-(* Pairs of HACluster's steps that Model takes as one.                                  *)
-
-Reboot(n) ==  \* Crash or VerifyOff, and PowerOn
-  LET booted == [mapped EXCEPT !.node[n] = [Abstract!OffNode EXCEPT !.phase = "wait_for_agent_lock"],
-                               !.runs = [s \in Service |-> @[s] \ {n}]]
-  IN \/ mapped' = booted
-     \/ mapped.lock[n].power = "requested" /\ mapped' = [booted EXCEPT !.lock[n].power = "verified"]
-
-Released(n) ==  \* Exit or ReleaseAfterKill, and ReleaseArrives at once or never
-  /\ mapped.node[n].phase \in {"active.releasing_to_exit", "lost.releasing"}
-  /\ LET left == IF mapped.node[n].phase = "lost.releasing"
-                 THEN [mapped EXCEPT !.node[n].phase = "wait_for_agent_lock"]
-                 ELSE [mapped EXCEPT !.node[n] = Abstract!ExitedNode(n)]
-         freed == [left EXCEPT !.lock[n] = Abstract!FreeLock]
-     IN mapped' = left \/ (mapped.lock[n].owner = "lrm" /\ mapped' = freed)
-
+(* Abstract!Spec, in two parts, so that TLC can name the one that is violated.          *)
 RefinesInit == Abstract!Init
-RefinesNext == [][UNCHANGED mapped \/ Abstract!Next \/ \E n \in Node : Reboot(n) \/ Released(n)]_mapped
+RefinesNext == [][UNCHANGED mapped \/ Abstract!Next]_mapped
 
 THEOREM MappedSpec => RefinesInit /\ RefinesNext
 ==============================================================================

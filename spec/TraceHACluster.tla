@@ -20,8 +20,10 @@ TracedService == CHOOSE s \in Service : TRUE
 (* Decide and Write in one step, because a trace shows only the write.                  *)
 DecideAndWrite(c, state, home) ==
   /\ master = c
-  /\ \E r \in Decisions(TracedService) : r.state = state /\ r.home = home /\ Commit(TracedService, r)
+  /\ \E r \in Decisions(record[TracedService]) : r.state = state /\ r.home = home /\ Commit(TracedService, r)
   /\ UNCHANGED <<node, runs, mode, master, plan, stable>>
+
+DelaysRelease(n) == lock[n].owner = "lrm" => lock'[n].late  \* Its arrival is an event of its own.
 
 StepOf(e) ==
   LET n == e.node IN
@@ -42,7 +44,7 @@ StepOf(e) ==
     [] e.do = "work" -> Work(n)
     [] e.do = "leave" -> StartExit(n)
     [] e.do = "close" -> CloseWatchdog(n)
-    [] e.do = "exit" -> Exit(n)
+    [] e.do = "exit" -> Exit(n) /\ DelaysRelease(n)
     [] e.do = "released" -> ReleaseArrives(n) /\ lock'[n].owner = "free"
     [] e.do = "quit" -> Quit(n)
     [] e.do = "leave_lost" -> StartExitLost(n)
@@ -52,12 +54,12 @@ StepOf(e) ==
     [] e.do = "extend" -> Extend(n) /\ node'[n].reset = node[n].lease.due + R
     [] e.do = "kill" -> KillServices(n)
     [] e.do = "close_killed" -> CloseAfterKill(n)
-    [] e.do = "release_killed" -> ReleaseAfterKill(n)
+    [] e.do = "release_killed" -> ReleaseAfterKill(n) /\ DelaysRelease(n)
     [] e.do = "die" -> LrmDies(n)
     [] e.do = "end_orphans" -> EndOrphans(n)
     [] e.do = "resume" -> Resume(n) /\ node'[n].phase = "lost_agent_lock"
     [] e.do = "return" -> StartLrm(n)
-    [] e.do = "crash" -> Crash(n) \/ (InPhase(n, "off") /\ UNCHANGED vars)
+    [] e.do = "crash" -> (Crash(n) /\ node'[n] = OffNode) \/ (InPhase(n, "off") /\ UNCHANGED vars)
     [] e.do = "on" -> PowerOn(n)
     [] e.do = "master" -> TakeManagerLock(n)
     [] e.do = "write" -> DecideAndWrite(n, e.state, e.home)

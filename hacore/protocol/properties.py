@@ -222,7 +222,3 @@ REPLAY = PropertyDeclaration("Replay", "Given the recorded answers, a daemon mak
 CLIENT_CONFORMANCE = PropertyDeclaration(
     "ClientConformance", "What the watchdog multiplexer decides follows from its clients' messages."
 )
-LRM_STEPS_ARE_ROWS = PropertyDeclaration("LrmStepsAreRows", "Each step of an LRM in the specification stands for rows.")
-SERVICE_STEPS_ARE_ROWS = PropertyDeclaration(
-    "ServiceStepsAreRows", "Each step of a service in the specification stands for rows."
-)

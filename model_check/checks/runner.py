@@ -166,7 +166,7 @@ class CheckRun:
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
             yield Job("prove", "replica", partial(prove_replica, loaded))
-            yield from self._list_own_jobs() if is_own else self._list_state_counts()
+            yield from self._list_own_jobs() if is_own else self._list_tlc_comparisons()
 
     def _list_own_jobs(self) -> Iterator[Job]:
         """Yield the slower jobs, most of which apply only to hacore's own tables."""
@@ -179,15 +179,15 @@ class CheckRun:
         for deviation in DEVIATIONS:
             if is_long or not isinstance(deviation, ProvedHarmless):
                 yield Job("pve", deviation.name, partial(check_deviation, deviation.name))
-        yield from self._list_state_counts()
-        for config in LONG_REFINEMENT_CONFIGS if is_long else REFINEMENT_CONFIGS:
-            yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
+        yield from self._list_tlc_comparisons()
         for spec_config in spec_configs(slow=is_long):
             yield Job("spec", spec_config.name, partial(check_spec, spec_config))
 
-    def _list_state_counts(self) -> Iterator[Job]:
+    def _list_tlc_comparisons(self) -> Iterator[Job]:
         for config in (*TLC_CONFIGS, BENCHMARK_CONFIG) if self.level is Level.LONG else TLC_CONFIGS:
             yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
+        for config in LONG_REFINEMENT_CONFIGS if self.level is Level.LONG else REFINEMENT_CONFIGS:
+            yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
 
     def _list_upgrade_jobs(self, old: TableSource) -> Iterator[Job]:
         configs = {

@@ -12,8 +12,12 @@ from model_check.checks.proof import TableSource
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
+from model_check.language.model import Model
 from model_check.models import build_cluster_model
-from model_check.models.configs import TLC_CONFIGS, ModelConfig
+from model_check.models.configs import SINGLE_FAILOVER_CONFIG, TLC_CONFIGS, ModelConfig
+from model_check.models.fields import Dimensions
+from model_check.models.properties import REACHABILITY_PROPERTIES
+from model_check.models.single_failover import restrict_to_single_failover
 from model_check.report.outcome import Check, Step, Verdict, Violation
 from model_check.tla.cross_check import compare_with_spec, compare_with_tlc
 from model_check.tla.spec import SPEC_DIR
@@ -21,12 +25,12 @@ from model_check.tla.tlc import TlcError, TlcResult, run_tlc
 from model_check.tla.tlc import TlcVerdict as Tlc
 
 SLOW_CONFIGS = frozenset(
-    {"MCAll", "MCJoining", "MCOperators", "MCOutage", "MCSimulation"}
+    {"MCAll", "MCCoreTwoServices", "MCFailover", "MCJoining", "MCOperators", "MCOutage", "MCSimulation"}
     | {"MCLiveFailover", "MCLiveTwoServices", "MCLiveUpdate"}
 )
 """Configurations of the specification that only ``--long`` checks. TLC takes up to minutes for each."""
 CLAIM_PATTERN = re.compile(r"^(INVARIANT|PROPERTY) (\w+) +\\\* violated with (\w+ <- \w+)$", re.MULTILINE)
-"""A property in a configuration, and the definition from spec/Weakened.tla that must violate it."""
+"""A property in a configuration, and the weakened definition that must violate it."""
 FEATURE_BY_EVENT = {
     "lease_extension": "extend",
     "lrm_dies": "resume",
@@ -67,28 +71,46 @@ def check_state_count(config: ModelConfig, tables: TableSource) -> Check:
 
 
 def check_refinement(config: ModelConfig, tables: TableSource) -> Check:
-    """Check that every step of a configuration is a step of spec/HACluster.tla."""
+    """Check that every step of a configuration is a step of spec/HACluster.tla, and that it reaches what it names."""
     begin = time.perf_counter()
     sentence = f"Every step of the tables is a step of spec/HACluster.tla. {config.sentence}"
     loaded = tables()
     model = build_cluster_model(config, loaded)
+    if config == SINGLE_FAILOVER_CONFIG:
+        restrict_to_single_failover(model)
     features = sorted({feature for event, feature in FEATURE_BY_EVENT.items() if config.has(event)})
     try:
-        result = compare_with_spec(model, GroundModel(model), loaded.values(), features)
+        result = compare_with_spec(model, GroundModel(model), loaded, features)
     except TlcError as error:
         seconds = time.perf_counter() - begin
         return Check("refine", config.name, sentence, Verdict.BROKEN, seconds, problem=str(error))
-    verdict, problem = _judge(result, "")
+    if result.verdict is Tlc.OK:
+        problem = _explain_unreached(config, model, result.distinct)
+    else:
+        problem = "the specification does not allow the last step of this run; that alone does not make the step unsafe"
     return Check(
         group="refine",
         name=config.name,
         sentence=sentence,
-        verdict=verdict,
+        verdict=Verdict.NOT_PROVED if problem else Verdict.PASSED,
         seconds=time.perf_counter() - begin,
         figures={"distinct states": result.distinct, "steps": result.generated - 1},
         problem=problem,
-        violations=() if verdict is Verdict.PASSED else (_counterexample(result),),
+        violations=() if result.verdict is Tlc.OK else (_counterexample(result),),
     )
+
+
+def _explain_unreached(config: ModelConfig, model: Model, compared_states: int) -> str:
+    """Return why the states that TLC has compared may lack an event that the configuration must reach, or ""."""
+    for name in config.reaches:
+        ground = GroundModel(model)
+        goal = REACHABILITY_PROPERTIES[name].formula(model.state(), Dimensions.of(config))
+        exploration = explore(ground, keep=False, sometimes={name: ground.encode_expr(goal)})
+        if not exploration.seen[name]:
+            return f"no compared run reaches the event {name}"
+        if exploration.distinct != compared_states:
+            return f"TLC has compared {compared_states} states, but the model has {exploration.distinct}"
+    return ""
 
 
 @dataclass(frozen=True)
@@ -131,8 +153,9 @@ def spec_configs(slow: bool = False) -> Iterator[SpecConfig]:
 def check_spec(config: SpecConfig) -> Check:
     """Check one configuration of the specification: its properties must hold, or the named one must fail."""
     begin, must_fail = time.perf_counter(), config.must_fail
+    module = "WeakenedCore.tla" if config.name.startswith("Core") else "MC.tla"
     try:
-        result = run_tlc(SPEC_DIR / "MC.tla", config.text, short_run=config.name not in SLOW_CONFIGS)
+        result = run_tlc(SPEC_DIR / module, config.text, short_run=config.name not in SLOW_CONFIGS)
     except TlcError as error:
         seconds = time.perf_counter() - begin
         return Check("spec", config.name, config.sentence, Verdict.BROKEN, seconds, problem=str(error))

@@ -512,18 +512,28 @@ TLC_CONFIGS = (
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
 BENCHMARK_CONFIG = next(config for config in DEFAULT_CONFIGS if config.name == "masters")
 """For comparing results and speed of the explorer and TLC: more than a million states."""
+SINGLE_FAILOVER_CONFIG = _config(
+    "failover",
+    "A node crashes, is cut off or presumed lost; its lock expires, and its service starts on the other node. The "
+    "master's calls succeed, and only the LRM that has the service takes steps.",
+    "crash time_passes suspect",
+    faulty_nodes=1,
+    reaches=("recovery",),
+)
+"""The comparison with the specification restricts its runs: see :mod:`model_check.models.single_failover`."""
 REFINEMENT_CONFIGS = (
-    _config(
-        "failover",
-        "One node, which crashes, is cut off or presumed lost, and is fenced.",
-        "crash time_passes suspect",
-        nodes=1,
-    ),
+    SINGLE_FAILOVER_CONFIG,
     _config("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
 )
 """TLC checks each step of these against the specification in spec/HACluster.tla."""
 LONG_REFINEMENT_CONFIGS = (
     *REFINEMENT_CONFIGS,
+    _config(
+        "fenced",
+        "One node, which crashes, is cut off or presumed lost, and is fenced.",
+        "crash time_passes suspect",
+        nodes=1,
+    ),
     _config(
         "recovery",
         "A node crashes; its service is recovered on the other. No timeouts.",

@@ -88,7 +88,7 @@ def compare_with_tlc(
 
 
 def compare_with_spec(
-    model: Model, ground: GroundModel, tables: Iterable[Table], features: Iterable[str]
+    model: Model, ground: GroundModel, tables: Mapping[str, Table], features: Iterable[str]
 ) -> tlc.TlcResult:
     """Check with TLC that every step of the model is a step of ``spec/HACluster.tla``, as defined in
     ``spec/Refines.tla``.
@@ -103,4 +103,12 @@ def compare_with_spec(
     )
     quoted = ", ".join(f'"{feature}"' for feature in features)
     settings += f"CONSTANT Features = {{{quoted}}}\n"
-    return run_spec("Refines", settings, tables, {MODULE_NAME: module_writer.module_text(model, MODULE_NAME, ground)})
+    modules = {MODULE_NAME: module_writer.module_text(model, MODULE_NAME, ground), "Tables": _format_tables(tables)}
+    return run_spec("Refines", settings, modules)
+
+
+def _format_tables(tables: Mapping[str, Table]) -> str:
+    """Return the module Tables, which ``spec/Refines.tla`` describes."""
+    shown = " @@ ".join(f'"{state.name}" :> "{state.public_name}"' for state in tables["lrm"].states)
+    targets = " @@ ".join(f'"{row.id}" :> "{row.target}"' for row in tables["service"].rows)
+    return f"---- MODULE Tables ----\nEXTENDS TLC\nShownAs == {shown}\nTargets == {targets}\n====\n"

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hacore.lab.trace_check.refinement import find_services, to_spec_trace
-from hacore.protocol.catalog import TABLES
 from hacore.trace.reader import merge_traces, read_traces
 from model_check.tla.spec import run_spec
 
@@ -92,7 +91,7 @@ def count_matched_events(nodes: Sequence[str], traces: Sequence[ServiceTrace]) -
     if not traces:
         return []
     config = CONFIG_TEMPLATE.format(nodes=", ".join(f'"{node}"' for node in nodes))
-    answer = run_spec("TraceHACluster", config, TABLES.values(), {STEPS_MODULE: steps_module_text(traces)}, workers=1)
+    answer = run_spec("TraceHACluster", config, {STEPS_MODULE: steps_module_text(traces)}, workers=1)
     reached = [0] * len(traces)
     for number, next_event in REACHED_PATTERN.findall(answer.text):
         reached[int(number) - 1] = int(next_event) - 1

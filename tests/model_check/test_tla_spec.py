@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from model_check.cache import ResultCache
+from model_check.checks.runner import CheckRun, Level, TableSource
 from model_check.checks.tla_spec import (
     CLAIM_PATTERN,
     SLOW_CONFIGS,
@@ -17,17 +18,27 @@ from model_check.checks.tla_spec import (
     read_config,
     spec_configs,
 )
+from model_check.explore import explore
+from model_check.language.ground import GroundModel
+from model_check.models import build_cluster_model
+from model_check.models.configs import SINGLE_FAILOVER_CONFIG
+from model_check.models.fields import Dimensions
+from model_check.models.properties import is_elsewhere
+from model_check.models.single_failover import restrict_to_single_failover
 from model_check.report.outcome import Verdict
-from model_check.tla import tables_module
-from model_check.tla.spec import SPEC_DIR, run_spec
+from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcVerdict, run_tlc
 
 OUTAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
 COVERING_CONFIGS = OUTAGE_CONFIG, SPEC_DIR / "models/MCWrites.cfg", SPEC_DIR / "models/MCPowerFencing.cfg"
 """Each step of the specification is taken in one of these runs."""
-WELL_FORMED = {"TypeOK", "LrmStepsAreRows", "ServiceStepsAreRows"}
-"""Checks of the specification's own text. They constrain every step, so no configuration passes them vacuously."""
-WEAKENED = set(re.findall(r"^(\w+)(?:\(.*\))? ==", (SPEC_DIR / "Weakened.tla").read_text(), re.MULTILINE))
+WELL_FORMED = {"TypeOK", "CoreInit"}
+"""Checks of the specification's own text, which depend on no safeguard."""
+WEAKENED = {
+    name
+    for module in SPEC_DIR.glob("Weakened*.tla")
+    for name in re.findall(r"^(\w+)(?:\(.*\))? ==", module.read_text(), re.MULTILINE)
+}
 PASSING_CONFIGS = sorted(SPEC_DIR.glob("models/*.cfg"))
 FAILING_CONFIGS = sorted(SPEC_DIR.glob("must_fail/*.cfg"))
 
@@ -40,7 +51,7 @@ def test_each_missing_safeguard_must_violate_a_property() -> None:
 
 
 def find_weakenings(text: str) -> list[str]:
-    """Return the definitions of module Weakened that a configuration uses."""
+    """Return the weakened definitions that a configuration uses."""
     return [name for name in re.findall(r"^[^\\\n]*<- (\w+)$", text, re.MULTILINE) if name in WEAKENED]
 
 
@@ -81,7 +92,6 @@ def split_claims(text: str) -> tuple[list[str], set[str]]:
     ("name", "needed"),
     [
         ("SingleOwner", r"Node = \{\w+, "),
-        ("OneMaster", r"Crm = \{\w+, "),
         ("FrozenUntouched", r"Updated = \{\w"),
         ("FrozenIsThawed", r"Updated = \{\w"),
         ("NoLateWrite", r'"writes"'),
@@ -119,13 +129,6 @@ def test_every_step_is_taken_and_keeps_the_properties() -> None:
     assert [action for action, times in taken.items() if not times] == []
 
 
-# ---------------------------------------------------------------------------------------------------- the tables
-
-
-def test_tables_module_is_up_to_date() -> None:
-    assert (SPEC_DIR / "Tables.tla").read_text() == tables_module.module_text(TABLES.values()), "run make pages"
-
-
 def test_rows_named_by_the_specification_exist() -> None:
     named = re.findall(
         r"\b(?:lrm|crm|service|node|worker)\.[a-z_]+\.[a-z_]+\b", (SPEC_DIR / "HACluster.tla").read_text()
@@ -134,54 +137,26 @@ def test_rows_named_by_the_specification_exist() -> None:
     assert set(named) - {row.id for table in TABLES.values() for row in table.rows} == set()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("row", "violated"),
-    [("service.fence.fenced", "ServiceStepsAreRows"), ("lrm.wait.granted", "LrmStepsAreRows")],
-)
-def test_step_without_a_row_is_reported(row: str, violated: str) -> None:
-    answer = run_spec("MC", OUTAGE_CONFIG.read_text(), without_row(row), {})
-    assert answer.violated_property == violated
+@pytest.mark.parametrize("path", [None, SPEC_DIR.parent / "docs/examples/no_fencing.py"], ids=["own", "variant"])
+def test_default_check_compares_a_failover_with_the_specification(path: Path | None) -> None:
+    jobs = CheckRun(Level.DEFAULT, TableSource(path), None, ResultCache()).list_jobs()
+    assert SINGLE_FAILOVER_CONFIG in [job.config for job in jobs if job.group == "refine"]
 
 
-def without_row(row_id: str) -> list[Table]:
-    """Return the tables with a row that stays in its state instead of leaving it."""
-    (name, *_) = row_id.split(".")
-    row = TABLES[name].by_id[row_id]
-    rows = tuple(replace(row, target=row.state) if each is row else each for each in TABLES[name].rows)
-    return [*(table for table in TABLES.values() if table.name != name), replace(TABLES[name], rows=rows)]
-
-
-HOT = Fact("HOT", FactSource.DEVICE, "It is hot.")
-OPEN = Action("OPEN", Scope.DEVICE, "Open the window.")
-COUNT = Action("COUNT", Scope.LOCAL, "Count once more.")
-ROOM = Table(
-    "room",
-    "A room with a window.",
-    (State("shut", "Shut."), State("shut.opening", "About to open.", "shut"), State("open", "Open.", final=True)),
-    (
-        Row("room.shut.hot", "shut", HOT, "shut.opening", do=(COUNT,)),
-        Row("room.shut.stay", "shut", ALWAYS, "shut", ends_round=True),
-        Row("room.opening.open", "shut.opening", ALWAYS, "open", do=(COUNT, OPEN)),
-    ),
-)
-
-
-def test_table_is_written_as_tla_data() -> None:
-    _, body = tables_module.module_text([ROOM]).split("*)\n\n")
-    assert (
-        body
-        == """\
-RoomWithin == [
-  shut |-> {"shut", "shut.opening"},
-  open |-> {"open"}]
-RoomStates == UNION {RoomWithin[shown] : shown \\in DOMAIN RoomWithin}
-RoomRows == {
-  <<"room.shut.hot", "shut", "shut.opening", "">>,
-  <<"room.shut.stay", "shut", "shut", "">>,
-  <<"room.opening.open", "shut.opening", "open", "OPEN">>}
-
-"""
-        + "=" * tables_module.WIDTH
-        + "\n"
-    )
+@pytest.mark.thorough
+@pytest.mark.parametrize("has_watchdog", [True, False])
+def test_compared_runs_include_a_failover_by_reset_and_expiry(has_watchdog: bool) -> None:
+    """The service runs when it is marked, and the node neither crashes, nor kills it, nor releases its lock."""
+    model = build_cluster_model(SINGLE_FAILOVER_CONFIG)
+    restrict_to_single_failover(model)
+    c = model.state()
+    actions = {action.name: action for action in model.actions}
+    del actions["world.node_crashes"], actions["lrm.lost.kill"], actions["lrm.lost.release"]
+    if not has_watchdog:
+        del actions["world.watchdog_resets"]
+    mark = actions["crm.master.write service.started.lost"]
+    actions[mark.name] = replace(mark, guards=(*mark.guards, c.runs[0, 0]))
+    model.actions = list(actions.values())
+    ground = GroundModel(model)
+    goal = ground.encode_expr(is_elsewhere(c, Dimensions.of(SINGLE_FAILOVER_CONFIG)))
+    assert explore(ground, keep=False, sometimes={"recovery": goal}).seen == {"recovery": has_watchdog}

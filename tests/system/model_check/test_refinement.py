@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -11,13 +12,15 @@ from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import Table
 from hacore.protocol.tables import RESTART_REQUESTED
 from hacore.protocol.tables.lrm_table import LRM, WORKER_RUNNING
+from model_check.checks.runner import TableSource
 from model_check.checks.tla_spec import check_refinement
-from model_check.models.configs import REFINEMENT_CONFIGS, ModelConfig
+from model_check.models.configs import REFINEMENT_CONFIGS, SINGLE_FAILOVER_CONFIG, ModelConfig
 from model_check.models.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST, substitute_rows
 from model_check.report.outcome import Verdict
 
 CONFIGS_BY_NAME = {config.name: config for config in REFINEMENT_CONFIGS}
-IDLE_CONFIG = replace(CONFIGS_BY_NAME["failover"], name="no events", events=frozenset())
+IDLE_CONFIG = replace(SINGLE_FAILOVER_CONFIG, name="no events", events=frozenset(), nodes=1)
+NO_FENCING = Path(__file__).parents[3] / "docs/examples/no_fencing.py"
 NO_FREEZE = substitute_rows(
     LRM,
     {"lrm.active.exit_frozen": replace(LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~WORKER_RUNNING)},
@@ -50,7 +53,20 @@ def test_step_outside_the_specification_is_shown(
     config: ModelConfig, tables: Mapping[str, Table], field: str, change: tuple[str, str]
 ) -> None:
     check = check_refinement(config, lambda: {**TABLES, **tables})
-    assert check.verdict is Verdict.SAFETY
+    assert check.verdict is Verdict.NOT_PROVED
     (violation,) = check.violations
     assert violation.property == "RefinesNext"
     assert tuple(text.split('"')[1] for text in violation.steps[-1].changes[field]) == change
+
+
+@pytest.mark.slow
+def test_recovery_without_fencing_is_outside_the_specification() -> None:
+    check = check_refinement(SINGLE_FAILOVER_CONFIG, TableSource(NO_FENCING))
+    (violation,) = check.violations
+    assert "service.fence.fenced" in violation.steps[-1].changes["plan"][1]
+
+
+@pytest.mark.slow
+def test_comparison_without_a_failover_does_not_pass() -> None:
+    check = check_refinement(IDLE_CONFIG, TableSource())
+    assert (check.verdict, check.problem) == (Verdict.NOT_PROVED, "no compared run reaches the event recovery")

@@ -17,8 +17,8 @@ from tests.simulation.past_bugs.bugs import BUGS
 ROOT = Path(__file__).parents[3]
 DECLARED = [value for value in vars(properties).values() if isinstance(value, PropertyDeclaration)]
 SENTENCES = dict(DECLARED)
-SPEC_TYPES = "TypeOK"
-"""The only invariant of the specification that is no property of the protocol."""
+SPEC_ONLY = {"TypeOK", "CoreInit", "CoreNext"}
+"""Properties of the specification itself: its types, and that it refines the core."""
 
 
 def test_no_two_properties_share_a_name_or_a_sentence() -> None:
@@ -50,7 +50,7 @@ def test_specification_uses_the_same_names() -> None:
     for config in (ROOT / "spec").glob("*/*.cfg"):
         for words in re.findall(r"^(?:INVARIANTS?|PROPERTY|PROPERTIES) ([\w ]*)", config.read_text(), re.MULTILINE):
             names |= set(words.split())
-    assert names - SENTENCES.keys() == {SPEC_TYPES}
+    assert names - SENTENCES.keys() == SPEC_ONLY
 
 
 def find_declarations(path: Path) -> Iterator[int]:
