@@ -200,8 +200,7 @@ class NodeWatch:
 class PowerOffs:
     """The power-offs that a CRM has requested.
 
-    An outcome is valid while the node's lock is as it was before the request, even if the CRM was not master all the
-    time.
+    An outcome is valid while the node's lock is as it was before the request, and no other CRM has been master.
     """
 
     def __init__(self, retry_pause_s: float) -> None:
@@ -555,6 +554,8 @@ class Crm(Daemon):
     @performs(protocol.TAKE_MANAGER_LOCK)
     def _take(self) -> RequestGenerator[None]:
         before = Lock.from_document(self.mastership.lock)
+        if before.owner != self.node:  # another master may have followed a service to a node that has booted since
+            self.power_offs.forget(self.power_offs.revisions)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:
             yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY}))

@@ -8,7 +8,8 @@ from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.lab.sim.state_checker import ViolationError
 from hacore.protocol.durations import Timing
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from hacore.protocol.properties import SINGLE_OWNER
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -64,3 +65,47 @@ def test_fencing_device_replaces_the_confirmation() -> None:
     move_to_n3(cluster)
     cluster.wait_until(600, lambda: cluster.operator.is_running(SID))
     assert not cluster.sim.nodes["n3"].powered
+
+
+def hand_mastership_to(cluster: SimulatedCluster, name: str) -> None:
+    """Pause the other CRMs until this one is master. They keep their memory."""
+    pause_s = 2 * cluster.sim.timing.lock_ttl_s
+    for other, node in cluster.sim.nodes.items():
+        if other != name and node.powered:
+            cluster.sim.pause(cluster.get_daemon(other, "crm"), pause_s)
+    cluster.sim.run(pause_s + 5)
+    assert cluster.operator.find_master() == name
+
+
+def test_confirmation_does_not_count_after_another_master_has_followed() -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
+    cluster.sim.power_off("n3", "power")
+    hand_mastership_to(cluster, "n1")
+    cluster.operator.confirm_off("n3")
+    cluster.sim.run(5)
+    hand_mastership_to(cluster, "n2")
+    cluster.sim.boot("n3")  # without services, its LRM does not write its lock
+    cluster.sim.run(20)
+    cluster.sim.cut("n3")
+    move_to_n3(cluster)
+    cluster.sim.nodes["n3"].running.add(SID)
+    hand_mastership_to(cluster, "n1")
+    cluster.assert_never(40, lambda: cluster.operator.service_state(SID) != "new")
+
+
+def test_guest_recovered_to_its_unknown_holder_runs_twice() -> None:
+    """A known limit: the holder's free lock counts as fencing, although its LRM has never guarded the guest."""
+    cluster = SimulatedCluster(SID, "ct:2")
+    cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
+    move_by_hand(cluster, "n3")
+    cluster.sim.nodes["n3"].running.add(SID)
+    cluster.sim.power_off("n1", "power")
+
+    def cut_holder(_: object) -> None:
+        cluster.sim.boot("n1")
+        cluster.sim.cut("n3")
+
+    cluster.on_row("n3/lrm", "lrm.wait.needed", cut_holder)
+    with pytest.raises(ViolationError, match="SingleOwner"):
+        cluster.sim.run(120)
