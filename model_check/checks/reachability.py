@@ -16,35 +16,10 @@ from model_check.models.master_plans import changes_record
 from model_check.models.properties import REACHABILITY_PROPERTIES
 from model_check.report.outcome import Check, Verdict
 
-QUITS_LIKE_RETIRING = "A CRM that quits behaves like one that retires or is killed."
-DEPARTS_LIKE_WAITING = "A CRM that stays for other nodes behaves like one that is not eligible."
-NO_OTHER_PLACE = "In the model, a worker's service is always on the node of its record."
-PERMANENT_MEMBERS = "In the model, nodes never leave the cluster."
-NO_MANUAL_MOVES = "Operators do not move services by hand while the cluster is disarmed."
-ONLY_HACORE_MOVES = "In the model, only hacore moves services."
+NO_MANUAL_MOVES = "The model has no disarm in mode ignore, during which operators move services by hand."
 UNREACHABLE_ROWS = {
-    "crm.wait.quit": QUITS_LIKE_RETIRING,
-    "crm.standby.quit": QUITS_LIKE_RETIRING,
-    "crm.master.quit": QUITS_LIKE_RETIRING,
-    "crm.wait.depart": DEPARTS_LIKE_WAITING,
-    "crm.standby.depart": DEPARTS_LIKE_WAITING,
-    "crm.master.depart": QUITS_LIKE_RETIRING,
-    "worker.begin.wrong_node": NO_OTHER_PLACE,
-    "service.relocate.wrong_node": NO_OTHER_PLACE,
-    "service.migrate.wrong_node": NO_OTHER_PLACE,
-    "service.request_start_balance.wrong_node": NO_OTHER_PLACE,
+    "service.migrate.wrong_node": "In the model, a service keeps its configured node during a live move.",
     "worker.begin.arrived": "Placement and commands always name another node than the service's own.",
-    "worker.begin.error": "No worker is started for a service in error, which is left to operators.",
-    "service.started.follow": ONLY_HACORE_MOVES,
-    "service.request_stop.follow": ONLY_HACORE_MOVES,
-    "service.stopped.follow": ONLY_HACORE_MOVES,
-    "service.relocate.follow": ONLY_HACORE_MOVES,
-    "service.request_start_balance.follow": ONLY_HACORE_MOVES,
-    "service.new.node_off": ONLY_HACORE_MOVES,
-    "node.unknown.gone": PERMANENT_MEMBERS,
-    "node.gone.fence": PERMANENT_MEMBERS,
-    "node.gone.online": PERMANENT_MEMBERS,
-    "node.gone.forget": PERMANENT_MEMBERS,
     "disarm.disarming.arm_after_moves": NO_MANUAL_MOVES,
     "disarm.disarmed.arm_after_moves": NO_MANUAL_MOVES,
 }

@@ -5,35 +5,51 @@ unmodelled_rows.txt lists these rows, which only tests cover. After a reviewed c
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.protocol.table import Fact, Table
 from model_check.cache import digest
 from model_check.checks.reachability import UNREACHABLE_ROWS
+from model_check.language.model import FALSE, TRUE
+from model_check.models import MODELLED_TABLES, declare_cluster
+from model_check.models.configs import SHUTDOWN_POLICIES
+from model_check.models.rows import ThreeValued
+from model_check.proof.theorem import PROOF_CONFIG
 from model_check.report.outcome import Check, Verdict
 
 REVIEWED_PATH = Path(__file__).with_suffix(".txt")
-CONSTANT_FACTS = {
-    "crm": {"DEPARTURE_PENDING", "RESTART_REQUESTED", "SHUTDOWN_REQUESTED"},
-    "worker": {"ASSIGNED_HERE", "AT_TARGET", "IN_ERROR"},
-    "service": {"FOLLOWED", "HELD_ELSEWHERE", "SERVICES_MAY_HAVE_MOVED", "WRONG_NODE"},
-    "node": {"ABSENCE_TIMEOUT", "MEMBER"},
-    "disarm": {"SERVICES_MAY_HAVE_MOVED"},
-}
-"""By table: the facts that have only one value in the model, so that it covers only a part of a row that uses them."""
 ADVICE = (
     "The model leaves out these rows, or a part of their guards, so no proof covers the change.\n"
     "In a checkout, test it in the simulator, then accept it with `python -m model_check.checks.unmodelled_rows`."
 )
 
 
+@cache
+def find_constant_facts() -> dict[str, set[Fact]]:
+    """Return by table the facts whose formula in the proof is a constant, so that it covers their rows only in part."""
+    can_hold, can_fail = defaultdict[str, set[Fact]](set), defaultdict[str, set[Fact]](set)
+    for policy in SHUTDOWN_POLICIES:
+        model, _, by_table = declare_cluster(replace(PROOF_CONFIG, policy=policy))
+        for name, semantics in by_table.items():
+            for fact in semantics.facts:
+                truth = ThreeValued.of(semantics.truth_of(fact, model.state()))
+                if truth.may is not FALSE:
+                    can_hold[name].add(fact)
+                if truth.must is not TRUE:
+                    can_fail[name].add(fact)
+    return {name: can_hold[name] ^ can_fail[name] for name in MODELLED_TABLES}
+
+
 def describe_unmodelled_rows(tables: Mapping[str, Table]) -> Iterator[str]:
     """Yield a line for each such row. It ends with a hash of the ids of the rows that take precedence."""
-    for name, constant in CONSTANT_FACTS.items():
+    for name, constant in find_constant_facts().items():
         for row in tables[name].rows:
-            if row.id in UNREACHABLE_ROWS or any(fact.name in constant for fact in row.guard.facts()):
+            if row.id in UNREACHABLE_ROWS or not constant.isdisjoint(row.guard.facts()):
                 rows = tables[name].by_state[row.state]
                 earlier = digest(sorted(other.id for other in rows[: rows.index(row)]))[:8]
                 effects = " ".join(map(str, (row.target, *row.do, *row.given)))

@@ -22,7 +22,7 @@ from model_check.models.fields import Dimensions, build_fields
 from model_check.models.leases import Leases
 from model_check.models.lrm import LrmSemantics
 from model_check.models.master_plans import MasterPlans
-from model_check.models.rows import add_rows
+from model_check.models.rows import TableSemantics, add_rows
 
 MODELLED_TABLES = ("lrm", "crm", "service", "node", "disarm", "worker")
 """The tables from which the model is built."""
@@ -64,6 +64,21 @@ def _build_cluster_model(
     model_type: Callable[[str, list[Field]], Model],
     semantics_types: tuple[type[LrmSemantics], type[MasterPlans]],
 ) -> Model:
+    model, environment, semantics = declare_cluster(config, tables, versions, model_type, semantics_types)
+    for name in ("lrm", "worker", "crm"):
+        add_rows(model, semantics[name], tables[name])
+    environment.add_all()
+    return model
+
+
+def declare_cluster(
+    config: ModelConfig,
+    tables: Mapping[str, Table] = TABLES,
+    versions: Sequence[Mapping[str, Table]] = (),
+    model_type: Callable[[str, list[Field]], Model] = Model,
+    semantics_types: tuple[type[LrmSemantics], type[MasterPlans]] = (LrmSemantics, MasterPlans),
+) -> tuple[Model, Environment, dict[str, TableSemantics]]:
+    """Return a model without actions, its environment, and the meaning of each table."""
     dims, (lrm_type, plans_type) = Dimensions.of(config), semantics_types
     episodes = FaultEpisodes(dims, config, frozenset(row.id for row in tables["service"].rows if row.target == "fence"))
     fields = build_fields(dims, config, *(versions or (tables,)))
@@ -72,11 +87,9 @@ def _build_cluster_model(
         Premise((timing.lock,), (timing.watchdog, timing.reset)) for timing in (dims, dims.other) if timing
     ]
     plans = plans_type(dims, config, episodes, tables)
-    for semantics in (
-        lrm_type(dims, config, episodes).build(),
-        worker.build_semantics(dims, config),
-        CrmSemantics(dims, config, episodes, plans).build(),
-    ):
-        add_rows(model, semantics, tables[semantics.table])
-    Environment(model, dims, config, episodes).add_all()
-    return model
+    daemons = {
+        "lrm": lrm_type(dims, config, episodes).build(),
+        "worker": worker.build_semantics(dims, config),
+        "crm": CrmSemantics(dims, config, episodes, plans).build(),
+    }
+    return model, Environment(model, dims, config, episodes), daemons | plans.semantics

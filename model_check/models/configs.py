@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from hacore.protocol.table import Fact
-from hacore.protocol.tables import crm_table, lrm_table, worker_table
+from hacore.protocol.tables import crm_table, lrm_table, service_table, worker_table
 
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",
@@ -21,6 +21,8 @@ EVENTS = {
     "joining": "nodes join and leave, so that locks list other peers; a listed CRM reports an expiry to the master",
     "lrm_dies": "an LRM's process is killed while it guards services, and started again",
     "crm_dies": "a CRM's process is killed and started again",
+    "crm_exits": "a CRM exits for a restart or a shutdown, or first stays for other nodes; crm_dies starts it again",
+    "leaving": "nodes are removed from the cluster's members, and added again",
     "watchdog_refuses": "the watchdog multiplexer refuses a request for any reason",
     "suspect": "a master presumes a node lost, rightly or not",
     "already_running": "a newly configured service is already running",
@@ -39,6 +41,10 @@ EVENTS = {
     "stop": "an operator requests that services be stopped, started or disabled",
     "move": "an operator or placement moves services, stopping them first",
     "live_migration": "services are moved while they run",
+    "mixed_types": "with live_migration, only some services can move while they run",
+    "outside_move": "a service that is registered with one node, such as a guest, is moved without hacore",
+    "node_edited": "a worker finds that its service is configured on another node, except during a live move",
+    "error_jobs": "an LRM answers the request of a service in state error",
     "lrm_idle": "an LRM without services releases its lock",
     "master_idle": "a master with nothing to manage releases the manager lock",
     "power_fencing": "a master powers off a marked node, and verifies that it is off",
@@ -50,6 +56,7 @@ EVENT_BY_FACT = {
     lrm_table.RESUME_DUE: "lrm_dies",
     lrm_table.RESET_NEEDED: "pending_writes",
     lrm_table.KILL_DUE: "time_passes",
+    **dict.fromkeys((service_table.HELD_ELSEWHERE, service_table.FOLLOWED), "outside_move"),
     **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE), "shutdown"),
     **dict.fromkeys(
         (lrm_table.PEERS_KNOWN, lrm_table.PEERS_AGREED, lrm_table.UPKEEP_READY, crm_table.LEASE_REQUESTED),
@@ -454,6 +461,46 @@ DEFAULT_CONFIGS = (
         "move live_migration crash suspect maintenance",
         faulty_nodes=1,
         new_rows=("service.fence.moved_live", "service.migrate.lost", "service.started.drain_live"),
+    ),
+    _config(
+        "followed",
+        "A service is moved without hacore. One node may be presumed lost, and confirmed to be off. No timeouts.",
+        "outside_move suspect confirmed_off",
+        faulty_nodes=1,
+        services_running=True,
+        new_rows=("service.started.follow", "service.new.node_off"),
+    ),
+    _config(
+        "moved outside",
+        "A service is moved by hacore, and also without it. Nothing fails.",
+        "outside_move move",
+        faulty_nodes=0,
+        services_running=True,
+        new_rows=tuple(
+            f"service.{state}.follow" for state in ("request_start_balance", "request_stop", "stopped", "relocate")
+        ),
+    ),
+    _config(
+        "edited",
+        "A service is moved while its configuration names another node, and ends in state error. Nothing fails.",
+        "node_edited error_jobs move",
+        faulty_nodes=0,
+        new_rows=(
+            "service.relocate.wrong_node",
+            "service.request_start_balance.wrong_node",
+            "worker.begin.error",
+            "worker.begin.wrong_node",
+        ),
+    ),
+    _config(
+        "leaving",
+        "One node, which is presumed lost, leaves the cluster and returns. The CRM exits, and starts again.",
+        "leaving suspect crm_exits crm_dies",
+        nodes=1,
+        new_rows=(
+            *("node.unknown.gone", "node.gone.fence", "node.gone.online", "node.gone.forget"),
+            *(f"crm.{state}.{way}" for state in ("wait", "standby", "master") for way in ("quit", "depart")),
+        ),
     ),
     _config(
         "steadier",

@@ -29,6 +29,7 @@ class CrmSemantics:
 
     def build(self) -> TableSemantics:
         refused = ActionOutcome(" (refused)", _refuse, CallOutcome.REFUSED)
+        exits = UNKNOWN if self.config.has("crm_exits") else FALSE
         return TableSemantics(
             table="crm",
             state_field="crm",
@@ -41,13 +42,13 @@ class CrmSemantics:
                 protocol.POWERED_OFF: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.POWER_OFF_DUE: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.LOCK_EXPIRED: self.episodes.manager_lock_available,
-                protocol.DEPARTURE_PENDING: lambda c, m: FALSE,
+                protocol.DEPARTURE_PENDING: lambda c, m: exits,
                 protocol.LEASE_REQUESTED: lambda c, m: ~c.requester[m].is_none(),
                 protocol.REQUESTER_MARKED: lambda c, m: UNKNOWN,
                 protocol.REQUESTER_ISOLATED: lambda c, m: UNKNOWN,
                 GRANTED: lambda c, m: c.granted[m],
-                RESTART_REQUESTED: lambda c, m: FALSE,
-                SHUTDOWN_REQUESTED: lambda c, m: FALSE,
+                RESTART_REQUESTED: lambda c, m: exits,
+                SHUTDOWN_REQUESTED: lambda c, m: exits,
             },
             local_effects={
                 protocol.CHOOSE_CHANGES: Choice(self.plans.iter_plans),
@@ -109,7 +110,10 @@ class CrmSemantics:
     def _nodes_to_power_off(self, _: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
         def choose(c: Context, m: Expr, n: Expr) -> None:
             is_marked = (c.node_state[n] == "fence") & (c.lock[n] == "lrm")
-            c.when(is_marked | some(self.dims.service, lambda s: (c.node_of[s] == n) & (c.state[s] == "freeze")))
+            has_unguarded = some(
+                self.dims.service, lambda s: (c.node_of[s] == n) & ((c.state[s] == "freeze") | c.followed[s])
+            )
+            c.when(is_marked | has_unguarded)
             c.when((c.power_off[m, n] == "none") | ~c.lock_untouched[m, n])
             c.plan_node[m] = n
             c.power_off[m, n] = "none"

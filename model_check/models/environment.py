@@ -9,9 +9,9 @@ from __future__ import annotations
 from model_check.language.model import TIMER_OFF, TRUE, Context, Expr, Model, every, ite, outlasts, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
-from model_check.models.fields import RELEASE_MODES, Dimensions, faults_allowed
+from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions, faults_allowed
 from model_check.models.leases import Leases
-from model_check.models.lrm import end_workers, invalidate_lock_reads
+from model_check.models.lrm import JOB_KIND_BY_STATE, end_workers, invalidate_lock_reads
 from model_check.models.master_plans import relies_on_lock
 from model_check.models.worker import end_worker
 
@@ -29,6 +29,7 @@ class Environment:
         self.add_processes()
         self.add_timing_changes()
         self.add_services()
+        self.add_outside_moves()
         self.add_operators()
         self.add_messages()
         self.leases.add_actions(self.model)
@@ -186,6 +187,33 @@ class Environment:
             self.model.add_action("world.service_ends", ends, {"n": self.dims.node, "s": self.dims.service})
         if self.config.has("already_running"):
             self.model.add_action("world.service_runs_already", runs_already, {"s": self.dims.service})
+
+    def add_outside_moves(self) -> None:
+        """Let services move without hacore, as far as the assumption *Outside moves* allows."""
+
+        def moves(c: Context, n: Expr, s: Expr) -> None:
+            """Move the service and run it on the node, or start it there again."""
+            is_planned = some(self.dims.manager, lambda m: (c.plan_service[m] == s) & (c.plan_destination[m] == n))
+            is_unrelated = (c.node_of[s] != n) & (c.target[s] != n) & ~is_planned
+            c.when((c.holder[s] == n) | (c.holder[s].is_none() & is_unrelated))
+            c.when(every(self.dims.node, lambda k: ~c.pending_write[k, s]))
+            c.holder[s] = n
+            c.runs[:, s] = lambda k: k == n
+            c.startable_by_hand[s] = False
+
+        def is_published(c: Context, n: Expr, s: Expr) -> None:
+            """Add the holder to the outcome of a worker that has ended. The search may fail, so it is a step."""
+            c.when(c.node_of[s] == n, ~c.holder[s].is_none(), c.state[s].isin(*JOB_KIND_BY_STATE))
+            c.when(c.published_outcome[s].isin("success", "failed", "down"))
+            c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
+            c.when(c.job_service[n] != s)
+            c.holder_published[s] = True
+            c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
+
+        if self.config.has("outside_move"):
+            both = {"n": self.dims.node, "s": self.dims.service}
+            self.model.add_action("world.service_is_moved_outside", moves, both)
+            self.model.add_action("world.holder_is_published", is_published, both)
 
     def add_operators(self) -> None:
         node, service = {"n": self.dims.node}, {"s": self.dims.service}

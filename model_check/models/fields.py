@@ -32,7 +32,9 @@ from model_check.models.configs import ModelConfig
 MODES = ("idle", "active", "restart", "shutdown", "maintenance", "disarm")
 RELEASE_MODES = ("restart", "disarm")
 """Modes by which an LRM requests its release. Each such request increments the generation."""
-JOBS = ("start", "guard", "stop", "watch", "balance", "relocate", "migrate", "halt")
+JOBS = ("start", "guard", "stop", "watch", "balance", "relocate", "migrate", "halt", "skip")
+STARTING_JOBS = ("start", "migrate")
+"""Jobs that may start a service on a node."""
 OUTCOMES = ("success", "failed", "wrong_node", "down", "stuck", "ignored", "unknown")
 PLANNED_TABLES = ("service", "node", "disarm")
 """Tables whose rows a master first decides and later writes."""
@@ -114,6 +116,7 @@ def build_fields(dims: Dimensions, config: ModelConfig, *versions: Mapping[str, 
         *_lrm_fields(dims, states("lrm")),
         *_job_fields(dims, states("worker", "none")),
         *_store_fields(dims, config, states("service"), states("node"), states("disarm")),
+        *_holder_fields(dims),
         *_manager_fields(dims, config, states("crm"), Enum("plan", ("none", *plans))),
     ]
 
@@ -249,6 +252,15 @@ def _store_fields(dims: Dimensions, config: ModelConfig, service: Type, node_sta
             "The service has just been configured, so it may already be running without hacore.",
         ),
         Field("manager_lock_owner", Ref(dims.manager, none=True), (), None, "The owner of the manager lock."),
+    ]
+
+
+def _holder_fields(dims: Dimensions) -> list[Field]:
+    one, node = (dims.service,), Ref(dims.node, none=True)
+    return [
+        Field("holder", node, one, None, "Where the service was moved without hacore, until its record follows."),
+        Field("holder_published", BOOL, one, False, "The published outcome names the service's holder."),
+        Field("followed", BOOL, one, False, "The record notes that the service was moved to its node without hacore."),
     ]
 
 

@@ -33,8 +33,11 @@ JOB_KIND_BY_STATE = {
     "request_start_balance": "balance",
     "relocate": "relocate",
     "migrate": "migrate",
+    "error": "skip",
 }
 JOB_KINDS = (*dict.fromkeys(JOB_KIND_BY_STATE.values()), "watch")
+EVENT_BY_JOB_KIND = {"watch": "service_dies", "skip": "error_jobs"}
+"""Jobs that exist only in configurations with an event."""
 MODE_BY_ACTION = {
     protocol.SET_MODE_ACTIVE: "active",
     protocol.SET_MODE_IDLE: "idle",
@@ -225,7 +228,7 @@ class LrmSemantics:
 
     def _requests_job(self, c: Context, n: Expr, s: Expr, kind: str) -> Expr:
         here = (c.node_of[s] == n) & (c.worker[n, s] == "none") & (c.outcome[n, s] == "none")
-        if kind == "watch" and not self.config.has("service_dies"):
+        if kind in EVENT_BY_JOB_KIND and not self.config.has(EVENT_BY_JOB_KIND[kind]):
             return FALSE
         if kind == "watch":
             return here & (c.state[s] == "started") & (c.published_outcome[s] == "success")
@@ -233,9 +236,12 @@ class LrmSemantics:
         guarded = TRUE
         if kind == "migrate":
             guarded = some(self.dims.node, lambda m: (c.target[s] == m) & self.guards(c, m))
-        return (
-            here & c.state[s].isin(*states) & guarded & ((c.published_outcome[s] == "none") | (c.state[s] == "stopped"))
-        )
+        return here & c.state[s].isin(*states) & guarded & self.is_request_open(c, s)
+
+    def is_request_open(self, c: Context, s: Expr) -> Expr:
+        """Whether the request has no published outcome, or is repeated because the service must stay stopped."""
+        is_open: Expr = (c.published_outcome[s] == "none") | (c.state[s] == "stopped")
+        return is_open
 
     def guards(self, c: Context, m: Expr) -> Expr:
         """Whether the node's LRM guards arriving services, as far as others can see: by its lock and published mode."""
@@ -280,7 +286,7 @@ class LrmSemantics:
         c.job_kind[n] = kind
         c.job_current[n] = requested
         if self.leases.is_enabled:
-            c.kept[n, s] = kind in {"start", "watch"}
+            c.kept[n, s] = ~c.holder_published[s] if kind in {"start", "watch"} else FALSE
 
     def _mode_setter(self, mode: str) -> Effect:
         def set_mode(c: Context, n: Expr) -> None:

@@ -33,8 +33,7 @@ PLACEMENT_ACTIONS = (
     service_table.ADOPT_CONFIGURED_NODE,
 )
 """Actions that need a node chosen by placement or by a command to move."""
-MOVED_WITHOUT_HACORE = frozenset({service_table.HELD_ELSEWHERE, service_table.FOLLOWED})
-"""Facts that never hold, because the model assumes that only hacore moves services."""
+NODE_OFF_ROWS = tuple(row.id for row in service_table.SERVICE.rows if service_table.NODE_OFF in row.guard.facts())
 
 
 class MasterPlans:
@@ -51,7 +50,7 @@ class MasterPlans:
                 {"s": dims.service},
                 self._service_facts(),
                 call_conditions=_always_answered,
-                false_facts=MOVED_WITHOUT_HACORE,
+                false_facts=config.false_facts,
             ),
             "node": TableSemantics(
                 "node", "node_state", {"n": dims.node}, self._node_facts(), call_conditions=_always_answered
@@ -75,6 +74,7 @@ class MasterPlans:
             return mode(c, s, *RELEASE_MODES) & ~(c.generation[c.node_of[s]] == c.acknowledged[s])
 
         dims = self.dims
+        can_move_live = UNKNOWN if self.config.has("mixed_types") else TRUE
         return {
             service_table.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
             service_table.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
@@ -83,7 +83,9 @@ class MasterPlans:
             service_table.WRONG_NODE: answered("wrong_node"),
             service_table.FOUND_DOWN: answered("down"),
             service_table.UNDETERMINED: answered("unknown"),
-            # The model has no services that run on other nodes unmanaged, so these facts may have any value.
+            service_table.HELD_ELSEWHERE: lambda c, s: c.holder_published[s],
+            service_table.FOLLOWED: lambda c, s: c.followed[s],
+            # The model has no search for new services on other nodes, so these facts may have any value.
             service_table.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
             service_table.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
             service_table.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
@@ -106,7 +108,7 @@ class MasterPlans:
             service_table.REBALANCE: self._if_allowed("move"),
             service_table.BETTER_NODE_FOUND: self._if_allowed("move"),
             service_table.MOVE_PAUSED: self._if_allowed("stop_fails"),
-            service_table.LIVE_MIGRATABLE: lambda c, s: TRUE if self.config.has("live_migration") else FALSE,
+            service_table.LIVE_MIGRATABLE: self._if_allowed("live_migration", can_move_live),
             service_table.STOP_REQUESTED: self._if_allowed("stop"),
             service_table.MIGRATE_REQUESTED: self._if_allowed("move"),
             service_table.RELOCATE_REQUESTED: self._if_allowed("move"),
@@ -122,8 +124,8 @@ class MasterPlans:
     def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
         return {
             node_table.ONLINE: self.episodes.seen_online,
-            node_table.MEMBER: lambda c, n: TRUE,
-            node_table.ABSENCE_TIMEOUT: lambda c, n: FALSE,
+            node_table.MEMBER: lambda c, n: UNKNOWN if self.config.has("leaving") else TRUE,
+            node_table.ABSENCE_TIMEOUT: self._if_allowed("leaving"),
             node_table.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
             node_table.LRM_LEAVING: lambda c, n: c.mode[n].isin("shutdown", "restart"),
             MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
@@ -163,6 +165,8 @@ class MasterPlans:
             c.documents_unchanged[m] = True
             c.seen_lock_unchanged[m] = True
             self._note_plan(c, m, row, given)
+            if "s" in given and self.config.has("outside_move"):
+                _avoid_unknown_holder(c, row, given["s"], given.get("d"))
 
         return decide
 
@@ -201,7 +205,8 @@ class MasterPlans:
             if table == "service":
                 self._write_service(c, row, c.plan_service[m], m)
             elif table == "node":
-                c.node_state[c.plan_node[m]] = row.target
+                # A node without an entry in the manager status counts as unknown.
+                c.node_state[c.plan_node[m]] = "unknown" if row.target == "removed" else row.target
                 if node_table.FREE_LOCK in row.do:
                     self._free_lock(c, m)
             else:
@@ -219,6 +224,8 @@ class MasterPlans:
         elif changes_state:
             c.acknowledged[s] = 0
         self._write_place(c, row, s, m)
+        if self.config.has("outside_move"):
+            self._write_holder(c, row, s, m)
         if service_table.WANT_STOP in row.do:
             c.requested_state[s] = "stopped"
 
@@ -230,14 +237,24 @@ class MasterPlans:
             c.target[s] = c.plan_destination[m]
         elif row.target != row.state and service_table.KEEP_TARGET not in row.do:
             c.target[s] = None
-        if service_table.ASSIGN_TARGET_NODE in row.do:
-            c.node_of[s] = ite(c.target[s].is_none(), c.node_of[s], c.target[s])
-        if service_table.ASSIGN_FOUND_NODE in row.do or service_table.ADOPT_CONFIGURED_NODE in row.do:
-            c.node_of[s] = c.plan_destination[m]
+        if (node := _assigned_node(c, row, s, c.plan_destination[m])) is not None:
+            c.node_of[s] = node
+
+    def _write_holder(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
+        if (node := _assigned_node(c, row, s, c.plan_destination[m])) is not None:
+            c.holder[s] = ite(c.holder[s] == node, None, c.holder[s])
+        if service_table.ASSIGN_HOLDER in row.do:
+            c.followed[s] = True
+            # The master forgets the holder's power-off now, and any other CRM before it becomes master.
+            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (c.holder[s] != n)
+        elif row.target != row.state:
+            c.followed[s] = False
 
     def _renew_request_id(self, c: Context, s: Expr) -> None:
         """Give the record a new request id: earlier jobs, workers and outcomes are no longer current."""
         c.published_outcome[s] = "none"
+        if self.config.has("outside_move"):
+            c.holder_published[s] = False
         c.worker_current[:, s] = False
         c.outcome[:, s] = "none"
         c.job_current[:] = lambda n: c.job_current[n] & ~(c.job_service[n] == s)
@@ -249,9 +266,27 @@ class MasterPlans:
         c.late_valid[c.plan_node[m]] = c.late_valid[c.plan_node[m]] & (c.late_request[c.plan_node[m]] != "release")
 
 
+def _assigned_node(c: Context, row: Row, s: Expr, destination: Expr | None) -> Expr | None:
+    """Return the node to which the row assigns the service; None if the row has no such action."""
+    if service_table.ASSIGN_TARGET_NODE in row.do:
+        return ite(c.target[s].is_none(), c.node_of[s], c.target[s])
+    if service_table.ASSIGN_HOLDER in row.do:
+        return ite(c.holder_published[s], c.holder[s], c.node_of[s])
+    if service_table.ASSIGN_FOUND_NODE in row.do or service_table.ADOPT_CONFIGURED_NODE in row.do:
+        return destination
+    return None
+
+
+def _avoid_unknown_holder(c: Context, row: Row, s: Expr, destination: Expr | None) -> None:
+    """Assume that no service is assigned to its holder by chance, unless it becomes new: see *Outside moves*."""
+    node = _assigned_node(c, row, s, destination)
+    if node is not None and row.target != "new":
+        c.when(c.holder_published[s] | (c.holder[s] != node))
+
+
 def relies_on_lock(c: Context, m: Expr, n: Expr) -> Expr:
     """Whether a master's plan depends on a node's lock as it was read: to take it, or as evidence of the node's end."""
-    ended = (c.lock[n] == "fencing") | (c.plan[m] == "service.freeze.node_off")
+    ended = (c.lock[n] == "fencing") | c.plan[m].isin(*NODE_OFF_ROWS)
     return (c.plan_node[m] == n) & ((c.crm[m] == "master.fencing") | ended)
 
 
@@ -279,6 +314,7 @@ WRITING_ACTIONS = frozenset[Action](
     {
         service_table.SET_TARGET,
         service_table.ASSIGN_TARGET_NODE,
+        service_table.ASSIGN_HOLDER,
         service_table.ASSIGN_FOUND_NODE,
         service_table.ADOPT_CONFIGURED_NODE,
         service_table.NEW_REQUEST_ID,

@@ -25,6 +25,18 @@ class Property:
     formula: Formula
 
 
+def runs_managed(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether the service runs on the node, except after a move without hacore that its record has yet to follow."""
+    runs: Expr = c.runs[n, s] & (c.holder[s] != n)
+    return runs
+
+
+def halts_without_shutdown(c: Context, n: Expr, s: Expr) -> Expr:
+    """Whether a worker stops the service without a request, although its node does not shut down."""
+    halts: Expr = (c.worker[n, s] != "none") & (c.worker_job[n, s] == "halt") & (c.requested_exit[n] != "shutdown")
+    return halts
+
+
 def single_owner(c: Context, dims: Dimensions) -> Expr:
     node = dims.node
     return every(
@@ -46,7 +58,7 @@ def fence_before_recover(c: Context, dims: Dimensions) -> Expr:
         def starting(n: Expr) -> Expr:
             return (c.worker[n, s] != "none") & c.worker_job[n, s].isin("start", "migrate")
 
-        return every(dims.node, lambda n: ~c.runs[n, s] & ~starting(n))
+        return every(dims.node, lambda n: ~runs_managed(c, n, s) & ~starting(n))
 
     return every(dims.service, lambda s: implies(c.state[s] == "recovery", runs_nowhere(s)))
 
@@ -63,7 +75,7 @@ def frozen_untouched(c: Context, dims: Dimensions) -> Expr:
     def touched(n: Expr, s: Expr) -> Expr:
         asked = (c.worker[n, s] != "none") & c.worker_current[n, s]
         about = (c.job_service[n] == s) & c.job_current[n]
-        return asked | about
+        return asked | about | halts_without_shutdown(c, n, s)
 
     return every(
         dims.service,
@@ -78,7 +90,7 @@ def node_guarded(c: Context, dims: Dimensions) -> Expr:
     def may_release(n: Expr, s: Expr) -> Expr:
         untouched = (c.node_of[s] == n) & c.state[s].isin("freeze", "new")
         arriving = (c.target[s] == n) & c.state[s].isin("migrate", "fence")
-        return (c.worker[n, s] == "none") & (~c.runs[n, s] | untouched | arriving)
+        return (c.worker[n, s] == "none") & (~runs_managed(c, n, s) | untouched | arriving)
 
     return every(dims.node, lambda n: c.armed[n] | every(dims.service, lambda s: may_release(n, s)))
 
@@ -98,7 +110,8 @@ def ack_once(c: Context, dims: Dimensions) -> Expr:
 
 def error_untouched(c: Context, dims: Dimensions) -> Expr:
     def touched(n: Expr, s: Expr) -> Expr:
-        return (c.worker[n, s] != "none") & c.worker_current[n, s]
+        has_acted = ~c.worker[n, s].isin("none", "begin") & c.worker_current[n, s]
+        return halts_without_shutdown(c, n, s) | has_acted
 
     return every(dims.service, lambda s: implies(c.state[s] == "error", every(dims.node, lambda n: ~touched(n, s))))
 
@@ -107,7 +120,7 @@ def one_place(c: Context, dims: Dimensions) -> Expr:
     def known(n: Expr, s: Expr) -> Expr:
         return (c.node_of[s] == n) | (c.target[s] == n)
 
-    return every(dims.service, lambda s: every(dims.node, lambda n: ~c.runs[n, s] | known(n, s)))
+    return every(dims.service, lambda s: every(dims.node, lambda n: ~runs_managed(c, n, s) | known(n, s)))
 
 
 SAFETY_PROPERTIES = (

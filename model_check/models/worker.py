@@ -27,6 +27,9 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
     may_break = TRUE if config.has("service_breaks") else FALSE
     may_be_locked = TRUE if config.has("service_locked") else FALSE
 
+    def is_assigned(c: Context, n: Expr, s: Expr) -> ThreeValued:
+        return ThreeValued(TRUE, c.worker_job[n, s] == "migrate" if config.has("node_edited") else TRUE)
+
     def has_data(c: Context, n: Expr, s: Expr) -> ThreeValued:
         return unknown_if(may_be_locked & c.worker_job[n, s].isin(*MOVE_JOBS))
 
@@ -43,8 +46,8 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
         state_field="worker",
         params={"n": dims.node, "s": dims.service},
         facts={
-            protocol.ASSIGNED_HERE: lambda c, n, s: TRUE,
-            protocol.IN_ERROR: lambda c, n, s: FALSE,
+            protocol.ASSIGNED_HERE: is_assigned,
+            protocol.IN_ERROR: kind("skip"),
             protocol.WANT_RUNNING: kind("start"),
             protocol.WANT_STOPPED: kind("stop", "halt"),
             protocol.WANT_MOVED: kind("migrate"),
@@ -75,7 +78,8 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
 
 def build_effects(config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
     def start(c: Context, n: Expr, s: Expr) -> None:
-        c.runs[n, s] = True
+        is_refused = ~c.holder[s].is_none() & (c.holder[s] != n) if config.has("outside_move") else FALSE
+        c.runs[n, s] = c.runs[n, s] | ~is_refused
 
     def stop(c: Context, n: Expr, s: Expr) -> None:
         c.runs[n, s] = False

@@ -38,6 +38,7 @@ LONG_TIMEOUTS: dict[str, Any] = {"watchdog": 2, "lock": 3}
 
 SMALL_CONFIGS = (
     _config("suspect", "suspect"),
+    _config("followed", "outside_move suspect", "service", faulty_nodes=2),
     _config("one restart", "restart", "lrm crm service", nodes=1, generations=2),
     _config(
         "one failing", "stop service_dies start_fails stop_fails move", "lrm service worker", nodes=1, faulty_nodes=0
@@ -51,6 +52,9 @@ SMALL_CONFIGS = (
     _config("one writing", "pending_writes suspect lrm_dies", "lrm", nodes=1),
     _config("move", "move", "lrm service worker crm", faulty_nodes=0),
     _config("live", "live_migration move", "lrm service worker crm", faulty_nodes=0),
+    _config("moved outside", "outside_move move", "service", faulty_nodes=0),
+    _config("one in error", "stop stop_fails error_jobs", "lrm worker", nodes=1, faulty_nodes=0),
+    _config("edited", "node_edited move", "service worker", faulty_nodes=0),
     _config("one restart, late", "restart late_requests", "lrm service", nodes=1, generations=2),
     _config("one disarm", "disarm crash", "lrm service disarm node", nodes=1),
     _config("one disarm, suspect", "disarm suspect", "lrm service disarm node", nodes=1),

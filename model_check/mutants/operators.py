@@ -67,8 +67,9 @@ def _changed_rows(table: Table, row: Row) -> Iterator[tuple[str, str, Row]]:
             others = [other for other in parts if other is not part]
             yield "without", str(part), replace(row, guard=_conjunction(others) if others else ALWAYS)
             yield "with the opposite of", str(part), replace(row, guard=_conjunction([~part, *others]))
-    modelled = (other for other in table.by_state[row.state] if ASSIGN_HOLDER not in other.do)
-    targets = (other.target for other in modelled if other.target != row.target)
+    # The rows that follow a holder come first, so most of these mutants would otherwise lead to the same state.
+    ordinary = (other for other in table.by_state[row.state] if ASSIGN_HOLDER not in other.do)
+    targets = (other.target for other in ordinary if other.target != row.target)
     for target in list(targets)[:1]:
         yield "leads to", target, replace(row, target=target)
 

@@ -51,11 +51,19 @@ REQUIRED_KILLS = (
     RequiredKill("service.fence.fenced: without FENCED", "SingleOwner", "suspect"),
     RequiredKill("service.fence.moved_live: without FENCED", "OnePlace", "live, lost"),
     RequiredKill("service.freeze.node_off: without NODE_OFF", "FenceBeforeRecover", "one disarm, suspect"),
+    # A service that was moved without hacore is new on its holder, and leaves it unguarded only after a power-off.
+    RequiredKill("service.new.node_off: without NODE_OFF", "SingleOwner", "followed"),
+    RequiredKill("service.started.follow: leads to fence", "SingleOwner", "followed"),
+    RequiredKill("service.relocate.follow: left out", "NodeGuarded", "moved outside"),
+    # Services that are frozen or in error are left alone.
+    RequiredKill("worker.begin.error: left out", "ErrorUntouched", "one in error"),
+    RequiredKill("lrm.active.stop: without SHUTDOWN_REQUESTED", "FrozenUntouched", "one restart"),
     # A service changes its node only after it has ended or arrived.
     RequiredKill("service.relocate.done: without SUCCEEDED", "OnePlace", "move"),
     RequiredKill("service.migrate.done: without SUCCEEDED", "OnePlace", "live"),
     RequiredKill("service.request_stop.done: without SUCCEEDED", "OnePlace", "live"),
     RequiredKill("service.migrate.lost: does not KEEP_TARGET", "OnePlace", "live, lost"),
+    RequiredKill("worker.begin.wrong_node: leads to success", "OnePlace", "edited"),
     RequiredKill("worker.begin.start: without WANT_RUNNING", "OnePlace", "move"),
     RequiredKill("worker.begin.hand_over: left out", "OnePlace", "move"),
     RequiredKill("worker.stopping.stuck: left out", "OnePlace", "live, broken"),

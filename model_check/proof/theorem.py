@@ -62,7 +62,13 @@ ASSUMPTIONS = (
     Assumption(
         "Other starters",
         "Only hacore starts services, except that a newly configured service may already be running on its record's "
-        "node.",
+        "node, and for outside moves.",
+    ),
+    Assumption(
+        "Outside moves",
+        "A service that is moved without hacore leaves nothing behind, and other nodes refuse to start it. Until its "
+        "record follows, it is not moved again, and hacore does not choose that node by chance. Meanwhile it is "
+        "exempt from FenceBeforeRecover, NodeGuarded and OnePlace.",
     ),
     Assumption(
         "Daemons",
@@ -71,10 +77,6 @@ ASSUMPTIONS = (
     Assumption(
         "Facts and actions",
         "Facts and actions have the meaning that model_check/models gives them. The rows are read from the tables.",
-    ),
-    Assumption(
-        "Exiting CRMs",
-        "An exiting CRM behaves like one that retires or is killed: the rows crm.*.quit and crm.*.depart are left out.",
     ),
     Assumption("Release requests", "No LRM requests its release more than a billion times."),
     Assumption(

@@ -60,6 +60,8 @@ EVENTS = {
     "world.node_is_cut_off": "Node {n} is cut off from the store",
     "world.lrm_dies": "The LRM of node {n} is killed; its services keep running",
     "world.write_arrives": "The pending write of service {s} on node {n} reaches the storage",
+    "world.service_is_moved_outside": "Service {s} is moved to node {n} without hacore, and runs there",
+    "world.holder_is_published": "The LRM of node {n} reports that another node has service {s}",
     "world.lrm_starts": "The LRM of node {n} starts again",
     "world.crm_dies": "CRM {m} is killed, and starts again",
     "world.restart_requested": "A package update requests a restart of the LRM of node {n}",

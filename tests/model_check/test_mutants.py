@@ -6,7 +6,13 @@ import pytest
 
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.table import ALWAYS
+from model_check.checks.safety import find_violation
+from model_check.language.model import TRUE, Context, Expr
 from model_check.models import MODELLED_TABLES, build_cluster_model
+from model_check.models.fields import Dimensions
+from model_check.models.lrm import LrmSemantics
+from model_check.models.master_plans import MasterPlans
+from model_check.models.properties import add_safety
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.required import REQUIRED_KILLS
@@ -96,8 +102,23 @@ def test_only_the_unsafe_mutant_is_killed() -> None:
     assert [(result.mutant, result.is_killed) for result in others] == [(name, False) for name in safe]
 
 
+@pytest.mark.thorough
+def test_lrm_that_ignores_its_published_outcomes_violates_ack_once() -> None:
+    """The choice of jobs keeps this property, and is in no table."""
+
+    class ForgetfulLrm(LrmSemantics):
+        def is_request_open(self, c: Context, s: Expr) -> Expr:
+            return TRUE
+
+    config = CONFIGS_BY_NAME["one restart"].model
+    model = build_cluster_model(config, semantics_types=(ForgetfulLrm, MasterPlans))
+    add_safety(model, Dimensions.of(config))
+    violation, _ = find_violation(model, (), "AckOnce")
+    assert violation is not None
+
+
 def test_required_kills_name_what_exists() -> None:
     """After a change of such a guard, update model_check/mutants/required.py, and run `make mutants`."""
     assert {kill.mutant for kill in REQUIRED_KILLS} - ALL_MUTANTS.keys() == set()
-    assert {kill.property for kill in REQUIRED_KILLS} <= set(PROPERTIES)
+    assert {kill.property for kill in REQUIRED_KILLS} == set(PROPERTIES) - {"AckOnce"}
     assert {kill.config for kill in REQUIRED_KILLS} <= CONFIGS_BY_NAME.keys()

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from hacore.cli import main
 from hacore.protocol.catalog import TABLES, export
 from hacore.protocol.table import Table
-from hacore.protocol.tables import FENCED
+from hacore.protocol.tables import FENCED, SERVICES_MAY_HAVE_MOVED
 from hacore.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
 from model_check.checks.proof import search_violation, summarise_proof
 from model_check.checks.table_loader import load_tables
@@ -41,11 +41,10 @@ def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
 @pytest.mark.parametrize(
     ("tables", "named"),
     [
-        (change_row("service.new.node_off", guard=FOLLOWED & NODE_LOST), "service.new.node_off"),
-        (change_row("service.fence.fenced", guard=FENCED | FOLLOWED), "service.fence.fenced"),
-        (change_row("service.started.follow", do=()), "service.started.follow"),
-        ({**TABLES, "service": SERVICE.replace_rows({"service.new.balance": ()})}, "service.new.node_off"),
-        ({**TABLES, "service": SERVICE.replace_rows({"service.stopped.follow": ()})}, "service.stopped.follow"),
+        (change_row("service.migrate.wrong_node", do=()), "service.migrate.wrong_node"),
+        (change_row("service.fence.fenced", guard=FENCED | SERVICES_MAY_HAVE_MOVED), "service.fence.fenced"),
+        ({**TABLES, "service": SERVICE.replace_rows({"service.migrate.done": ()})}, "service.migrate.wrong_node"),
+        ({**TABLES, "service": SERVICE.replace_rows({"service.migrate.wrong_node": ()})}, "service.migrate.wrong_node"),
     ],
 )
 def test_change_outside_the_model_is_not_proved(tables: Mapping[str, Table], named: str) -> None:
@@ -58,18 +57,18 @@ def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
     narrowed = change_row("service.new.balance", guard=SERVICE.by_id["service.new.balance"].guard & ~MOVE_PAUSED)
     for tables in (
         TABLES,
-        change_row("service.new.node_off", why="new"),
+        change_row("service.migrate.wrong_node", why="new"),
         load_tables(write_tables(narrowed, tmp_path)),
     ):
         assert check_unmodelled_rows(tables).problem == ""
 
 
 @pytest.mark.thorough
-def test_command_claims_no_proof_of_a_recovery_without_a_power_off(tmp_path: Path) -> None:
-    path = write_tables(change_row("service.new.node_off", guard=FOLLOWED & NODE_LOST), tmp_path)
+def test_command_claims_no_proof_of_a_row_outside_the_model(tmp_path: Path) -> None:
+    path = write_tables(change_row("service.migrate.wrong_node", do=()), tmp_path)
     answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "-q", "--only", "prove", "--tables", str(path)])
     assert answer.exit_code == 4, answer.output
-    assert "service.new.node_off" in answer.output
+    assert "service.migrate.wrong_node" in answer.output
     assert "Proved" not in answer.output
 
 
@@ -87,6 +86,18 @@ def test_failed_induction_is_a_violation_only_with_a_run() -> None:
     with_run = search_violation(check, tables, [CONFIGS_BY_NAME["one isolated, late"]], print)
     assert (with_run.verdict, with_run.violations[0].property) == (Verdict.SAFETY, "FenceBeforeRecover")
     assert any("CHANGED" in step.sentence for step in with_run.violations[0].steps)
+
+
+@pytest.mark.thorough
+def test_recovery_from_a_holder_without_a_power_off_is_a_violation() -> None:
+    tables = change_row("service.new.node_off", guard=FOLLOWED & NODE_LOST)
+    prover = make_prover(["crm.master.choose_changes service.new.node_off"], tables=lambda: tables)
+    check = summarise_proof(prover.prove(invariants=["PlanNodeOff"]), "invariants", "", {})
+    assert check.verdict is Verdict.NOT_PROVED
+
+    (violation,) = search_violation(check, tables, [CONFIGS_BY_NAME["followed"]], print).violations
+    assert violation.property == "FenceBeforeRecover"
+    assert any("is moved to node 1 without hacore" in step.sentence for step in violation.steps)
 
 
 @pytest.mark.slow

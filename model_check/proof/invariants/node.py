@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hacore.protocol import properties
 from model_check.language.model import every, has_passed, implies, is_no_later
-from model_check.models.properties import Property
+from model_check.models.properties import Property, halts_without_shutdown
 from model_check.proof.invariants.predicates import (
     about_to_start,
     active_in_flight,
@@ -278,6 +278,15 @@ NODE_INVARIANTS = (
         per_node_service(
             lambda c, d, n, s: implies(
                 job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n] == "halt") & ~c.job_current[n]
+            )
+        ),
+    ),
+    Property(
+        "HaltsOnlyAtShutdown",
+        "An LRM stops a service without a request only while its node shuts down.",
+        per_node_service(
+            lambda c, d, n, s: (
+                ~halts_without_shutdown(c, n, s) & implies(c.job_kind[n] == "halt", c.requested_exit[n] == "shutdown")
             )
         ),
     ),

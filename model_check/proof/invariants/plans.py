@@ -7,10 +7,10 @@ from itertools import chain
 from hacore.protocol import properties
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.tables import FENCED
-from hacore.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE
+from hacore.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE, ASSIGN_HOLDER
 from model_check.language.model import Context, Expr, all_of, every, has_passed, implies
 from model_check.models.fields import Dimensions
-from model_check.models.master_plans import needs_placement, verified_off
+from model_check.models.master_plans import NODE_OFF_ROWS, needs_placement, verified_off
 from model_check.models.properties import Formula, Property
 from model_check.proof.invariants.predicates import (
     THAW_ROWS,
@@ -36,6 +36,7 @@ TAKE_ON_ROWS = ("service.new.balance", "service.new.start", "service.new.stop")
 PLACED_ROWS = tuple(
     row.id for row in TABLES["service"].rows if {ASSIGN_FOUND_NODE, ADOPT_CONFIGURED_NODE} & set(row.do)
 )
+FOLLOW_ROWS = tuple(row.id for row in TABLES["service"].rows if ASSIGN_HOLDER in row.do)
 FENCED_ROWS = tuple(row.id for row in TABLES["service"].rows if FENCED in row.guard.facts())
 SENDING_ROWS = tuple(row.id for row in TABLES["service"].rows if needs_placement(row) and row.id not in PLACED_ROWS)
 FAILED_MOVE_ROWS = ("service.migrate.wrong_node", "service.migrate.failed", "service.migrate.failed_stop")
@@ -49,7 +50,7 @@ def nothing_started_since_off(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
     only_stops = (c.worker[n, s] == "none") | (c.worker_job[n, s] == "halt")
     idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~about_to_start(c, n, s)
-    return idle & ~c.peers_known[n] & (~can_write(c, n, s) | not_taken_on(c, n, s))
+    return idle & ~c.peers_known[n] & (~can_write(c, n, s) | (not_taken_on(c, n, s) & ~c.followed[s]))
 
 
 def plan_matches(c: Context, dims: Dimensions) -> Expr:
@@ -155,11 +156,37 @@ PLAN_INVARIANTS = (
     ),
     Property(
         "PlanNodeOff",
-        "A frozen service that is about to be recovered because its node was off has ended there.",
+        "A service that is about to be recovered because its node was off has ended there.",
         per_plan(
             lambda c, d, m, n, s: implies(
-                row_planned(c, m, s, "service.freeze.node_off") & c.seen_lock_unchanged[m] & (c.node_of[s] == n),
+                row_planned(c, m, s, *NODE_OFF_ROWS) & c.seen_lock_unchanged[m] & (c.node_of[s] == n),
                 nothing_started_since_off(c, n, s) & (c.plan_node[m] == n),
+            )
+        ),
+    ),
+    Property(
+        "PlanFollowsHolder",
+        "A master follows only a published holder.",
+        per_plan(lambda c, d, m, n, s: implies(row_planned(c, m, s, *FOLLOW_ROWS), c.holder_published[s])),
+    ),
+    Property(
+        "PlanRecoversFollowed",
+        "A master recovers a new service only if it was followed.",
+        per_plan(lambda c, d, m, n, s: implies(row_planned(c, m, s, "service.new.node_off"), c.followed[s])),
+    ),
+    Property(
+        "PlanAvoidsHolder",
+        "A master is not about to place a service on its holder.",
+        per_plan(
+            lambda c, d, m, n, s: implies(row_planned(c, m, s, *PLACED_ROWS), c.plan_destination[m] != c.holder[s])
+        ),
+    ),
+    Property(
+        "ArrivalAvoidsHolder",
+        "A master is not about to complete a move whose target is the service's holder, unless the move was live.",
+        per_plan(
+            lambda c, d, m, n, s: implies(
+                row_planned(c, m, s, *ARRIVAL_ROWS), c.holder[s].is_none() | (c.target[s] != c.holder[s])
             )
         ),
     ),
@@ -193,7 +220,7 @@ PLAN_INVARIANTS = (
     Property(
         "NothingSincePowerOff",
         "If a node was verified to be off, and its lock has not been written since before the power-off request, no "
-        "LRM holds the lock, and only new or arriving services run there.",
+        "LRM holds the lock, and only new or arriving services run there, none of which was followed.",
         per_plan(lambda c, d, m, n, s: implies(verified_off(c, m, n), nothing_started_since_off(c, n, s))),
     ),
     Property(

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from hacore.protocol.tables.lrm_table import LRM
 from model_check.language.model import FALSE, Context, Expr, any_of, every, is_ahead, is_no_later, some
-from model_check.models.fields import RELEASE_MODES, Dimensions
+from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions
 from model_check.models.lrm import JOB_KIND_BY_STATE
-from model_check.models.properties import Formula
+from model_check.models.properties import Formula, runs_managed
 
 HOLDING_STATES = tuple(
     state.name
@@ -43,8 +43,6 @@ RELEASING_STATES = (
     *("active.releasing", "active.releasing_to_exit", "maintenance.releasing", "wait.releasing", "lost.releasing"),
 )
 """States in which the LRM is about to close its watchdog, or to release its lock afterwards."""
-STARTING_JOBS = ("start", "migrate")
-"""Jobs that may start a service on a node."""
 STOPPING_STATES = ("request_stop", "relocate", "request_start_balance", "freeze")
 """States in which outcome ``success`` means that the service no longer runs on its node."""
 THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
@@ -55,8 +53,7 @@ THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
 
 def can_write(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
-    writes: Expr = c.runs[n, s] | c.pending_write[n, s]
-    return writes
+    return runs_managed(c, n, s) | c.pending_write[n, s]
 
 
 def shielded(c: Context, n: Expr) -> Expr:

@@ -6,9 +6,12 @@ from hacore.protocol.catalog import TABLES
 from hacore.protocol.tables.service_table import ACKNOWLEDGE
 from model_check.language.model import Context, Expr, implies
 from model_check.models.fields import Dimensions
+from model_check.models.lrm import JOB_KIND_BY_STATE
 from model_check.models.properties import Property
 from model_check.proof.invariants.predicates import (
     STOPPING_STATES,
+    about_to_start,
+    can_write,
     per_node_service,
     per_plan,
     per_service,
@@ -125,5 +128,38 @@ RECORD_INVARIANTS = (
                 ~c.startable_by_hand[s],
             )
         ),
+    ),
+    # ----------------------------------------------------------------------------------------------------- holders
+    Property(
+        "HolderElsewhere",
+        "A service with a holder is assigned to another node, and is not started there by hand.",
+        per_service(
+            lambda c, d, s: implies(~c.holder[s].is_none(), (c.holder[s] != c.node_of[s]) & ~c.startable_by_hand[s])
+        ),
+    ),
+    Property(
+        "RunsOnlyAtHolder",
+        "A service with a holder runs on no other node.",
+        per_node_service(lambda c, d, n, s: implies(can_write(c, n, s), c.holder[s].is_none())),
+    ),
+    Property(
+        "PublishedHolderTrue",
+        "A published holder has the service, and is part of the answer to a job.",
+        per_service(
+            lambda c, d, s: implies(
+                c.holder_published[s],
+                ~c.holder[s].is_none() & (c.published_outcome[s] != "none") & c.state[s].isin(*JOB_KIND_BY_STATE),
+            )
+        ),
+    ),
+    Property(
+        "NoStartAfterHolder",
+        "Once its holder is published, no worker starts a service.",
+        per_node_service(lambda c, d, n, s: implies(c.holder_published[s], ~about_to_start(c, n, s))),
+    ),
+    Property(
+        "FollowedIsNew",
+        "A service that was followed is new, and is not started by hand.",
+        per_service(lambda c, d, s: implies(c.followed[s], (c.state[s] == "new") & ~c.startable_by_hand[s])),
     ),
 )
