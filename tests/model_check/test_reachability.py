@@ -70,10 +70,10 @@ def test_event_that_never_happens_is_reported() -> None:
 
 def test_listed_row_that_fires_is_reported() -> None:
     checks = fake_checks(QUICK_CONFIGS)
-    checks[0].fired["crm.master.quit"] = 3
+    checks[0].fired["worker.begin.arrived"] = 3
     check = check_reachability(QUICK_CONFIGS, checks, TABLES)
     assert check.verdict is Verdict.BROKEN
-    assert check.problem == "crm.master.quit fires, but is listed as unreachable"
+    assert check.problem == "worker.begin.arrived fires, but is listed as unreachable"
 
 
 def test_unfinished_explorations_leave_the_result_open() -> None:

@@ -146,14 +146,7 @@ def test_unknown_row_is_refused() -> None:
 def test_every_row_of_a_daemon_is_in_the_proof() -> None:
     actions = {name for action in theorem.build_model().actions for name in (action.row, *action.tags)}
     rows = {row.id for name in ("lrm", "crm") for row in TABLES[name].rows}
-    assert sorted(rows - actions) == [
-        "crm.master.depart",
-        "crm.master.quit",
-        "crm.standby.depart",
-        "crm.standby.quit",
-        "crm.wait.depart",
-        "crm.wait.quit",
-    ]  # covered by an assumption
+    assert rows - actions == set()
 
 
 # ------------------------------------------------------------------------------------------------------------- --why
