@@ -19,6 +19,8 @@ from model_check.models.leases import Leases
 from model_check.models.master_plans import MasterPlans
 from model_check.models.rows import UNKNOWN, ActionOutcome, CallOutcome, Choice, Effect, TableSemantics
 
+EXIT_FACTS = (protocol.DEPARTURE_PENDING, RESTART_REQUESTED, SHUTDOWN_REQUESTED)
+
 
 class CrmSemantics:
     """Builds the :class:`TableSemantics` of the CRMs."""
@@ -42,13 +44,11 @@ class CrmSemantics:
                 protocol.POWERED_OFF: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.POWER_OFF_DUE: lambda c, m: UNKNOWN if self.config.has("power_fencing") else FALSE,
                 protocol.LOCK_EXPIRED: self.episodes.manager_lock_available,
-                protocol.DEPARTURE_PENDING: lambda c, m: exits,
                 protocol.LEASE_REQUESTED: lambda c, m: ~c.requester[m].is_none(),
                 protocol.REQUESTER_MARKED: lambda c, m: UNKNOWN,
                 protocol.REQUESTER_ISOLATED: lambda c, m: UNKNOWN,
                 GRANTED: lambda c, m: c.granted[m],
-                RESTART_REQUESTED: lambda c, m: exits,
-                SHUTDOWN_REQUESTED: lambda c, m: exits,
+                **dict.fromkeys(EXIT_FACTS, lambda c, m: exits),
             },
             local_effects={
                 protocol.CHOOSE_CHANGES: Choice(self.plans.iter_plans),
