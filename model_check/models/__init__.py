@@ -23,6 +23,7 @@ from model_check.models.leases import Leases
 from model_check.models.lrm import LrmSemantics
 from model_check.models.master_plans import MasterPlans
 from model_check.models.rows import TableSemantics, add_rows
+from model_check.models.untracked import widen_facts
 
 MODELLED_TABLES = ("lrm", "crm", "service", "node", "disarm", "worker")
 """The tables from which the model is built."""
@@ -92,4 +93,8 @@ def declare_cluster(
         "worker": worker.build_semantics(dims, config),
         "crm": CrmSemantics(dims, config, episodes, plans).build(),
     }
-    return model, Environment(model, dims, config, episodes), daemons | plans.semantics
+    semantics = daemons | plans.semantics
+    if config.has("untracked"):
+        for each in semantics.values():
+            widen_facts(each)
+    return model, Environment(model, dims, config, episodes), semantics

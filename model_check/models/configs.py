@@ -49,6 +49,7 @@ EVENTS = {
     "master_idle": "a master with nothing to manage releases the manager lock",
     "power_fencing": "a master powers off a marked node, and verifies that it is off",
     "confirmed_off": "an operator switches a node off and confirms that to the cluster",
+    "untracked": "facts depend on untracked details, and rare variants of steps occur that only the proof covers",
 }
 """Possible events. Daemons take steps in every configuration, and may pause between any two for any time."""
 

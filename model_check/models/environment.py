@@ -282,7 +282,9 @@ class Environment:
             self._clear_late_request(c, n)
 
         def renewal_arrives(c: Context, n: Expr) -> None:
-            c.when(c.late_renewal[n], c.lock[n] == "lrm")
+            owners = ("lrm", "free") if self.config.has("untracked") else ("lrm",)  # a request to take it is late, too
+            c.when(c.late_renewal[n], c.lock[n].isin(*owners))
+            c.lock[n] = "lrm"
             c.lock_unchanged[n] = False
             invalidate_lock_reads(c, n)
             self.leases.on_lock_written(c, n, late=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from hacore.protocol.table import Action, Fact
 from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
@@ -231,7 +232,8 @@ class LrmSemantics:
         if kind in EVENT_BY_JOB_KIND and not self.config.has(EVENT_BY_JOB_KIND[kind]):
             return FALSE
         if kind == "watch":
-            return here & (c.state[s] == "started") & (c.published_outcome[s] == "success")
+            watched = ("success", "unknown") if self.config.has("untracked") else ("success",)
+            return here & (c.state[s] == "started") & c.published_outcome[s].isin(*watched)
         states = [state for state, needed in JOB_KIND_BY_STATE.items() if needed == kind]
         guarded = TRUE
         if kind == "migrate":
@@ -332,6 +334,8 @@ class LrmSemantics:
     def _outage_effects(self) -> Mapping[Action, Sequence[ActionOutcome]]:
         failed_kill = [ActionOutcome(" (fails)", _fail_to_kill)] if self.config.has("stop_fails") else []
         writers = [ActionOutcome(" (leaves writes)", _kill_writers)] if self.config.has("pending_writes") else []
+        if self.config.has("untracked"):
+            writers.append(ActionOutcome(" (fails, leaves writes)", partial(_kill_writers, kill=_kill_only_workers)))
         return {
             protocol.ASK_PEERS: [ActionOutcome("", self.leases.ask)],
             protocol.EXTEND_DEADLINE: [ActionOutcome("", self._extend), ActionOutcome(" (refused)", self._not_extend)],
@@ -547,11 +551,17 @@ def _kill(c: Context, n: Expr) -> None:
     _end_orphans(c, n)
 
 
-def _kill_writers(c: Context, n: Expr) -> None:
+def _kill_writers(c: Context, n: Expr, kill: Effect = _kill) -> None:
     """Kill services that use shared storage. The LRM detects the storage, but neither the writes nor their arrival."""
     c.reset_needed[n] = True
     c.pending_write[n, :] = lambda s: c.pending_write[n, s] | (c.runs[n, s] & ~_escapes_kill(c, n, s))
-    _kill(c, n)
+    kill(c, n)
+
+
+def _kill_only_workers(c: Context, n: Expr) -> None:
+    end_workers(c, n)
+    c.outcome[n, :] = "none"
+    c.nothing_left[n] = False
 
 
 def _fail_to_kill(c: Context, n: Expr) -> None:
