@@ -1,0 +1,126 @@
+"""What the comparison leaves out, and where the code is known to differ from the model. Tests check these lists."""
+
+from __future__ import annotations
+
+from hacore.protocol.requests import NO_ANSWER
+from tests.conformance.comparison import Difference, Disagreement
+
+
+def _is_unanswered(found: Disagreement) -> bool:
+    return any(answer == NO_ANSWER for _, answer in found.monitor.step.exchanges)
+
+
+def _has_arriving_service(found: Disagreement) -> bool:
+    return found.binding["n"] in found.state.values["target"].values()
+
+
+def _is_grace_over(found: Disagreement) -> bool:
+    grace_s = found.monitor.read.get_lock(found.binding["n"]).get("grace_s")
+    return bool(grace_s and found.state.now_s > found.get("count_end") + grace_s)
+
+
+DIFFERENCES = (
+    Difference(
+        r"crm\.master\.fence needs count_end, .*",
+        "After most nodes have shut down, a lock also expires on unlisted clocks. The model has no such grace period.",
+        _is_grace_over,
+    ),
+    Difference(
+        r"crm\.master\.choose_power_off needs lock_untouched, power_off",
+        "A master repeats a power-off that has failed. In the model, the first request stays open instead.",
+    ),
+    Difference(
+        r"lrm\.\w+\.job migrate needs .*",
+        "If the target of a live move is overdue, a worker runs all the same, and moves nothing.",
+        lambda found: found.monitor.machine.jobs.chosen_job.is_target_overdue,
+    ),
+    Difference(
+        r"lrm\.\w+\.stop needs node_of, .*|lrm\.STOP_(READY|DUE) is True",
+        "A shutdown also stops a service that is arriving by a live move. In the model, the end of the node does.",
+        _has_arriving_service,
+    ),
+    Difference(
+        r"lrm\.\w+\.spawn: (worker is begin, not none|worker_job is \w+, not start)",
+        "An LRM with many services spawns several workers after one read. The model spawns one.",
+        lambda found: found.binding["s"] != found.get("job_service") and len(found.monitor.step.exchanges) > 1,
+    ),
+    Difference(
+        r"collect (\w+): outcome is none, not \1",
+        "An LRM does not publish an outcome a second time. The model does, which changes no document.",
+        lambda found: found.claim.endswith(found.get("published_outcome")),
+    ),
+    Difference(
+        r"lrm\.wait\.stop \(pending\): (worker is begin, not none|worker_job is halt, not start)",
+        "The model stops the services of an unguarded node in one step, without workers.",
+    ),
+    Difference(
+        r"lrm\.\S+ \((refused|too late)\)(: (reset_at|armed|orphaned) is| needs armed,) .*",
+        "The multiplexer may carry out a call that has timed out. In the model, each call is answered.",
+        _is_unanswered,
+    ),
+    Difference(
+        r"lrm\.\w+\.publish \(late\) needs mode_to_publish"
+        r"|world\.late_publication_arrives( needs late_request|: published_outcome is .*)",
+        "A late publication also has outcomes. In the model it has only a new mode.",
+    ),
+    Difference(
+        r"\w+\.SERVICES_MAY_HAVE_MOVED is True|the model has no step for disarm\.\w+\.arm_after_moves",
+        "The model has no disarm during which operators may move services.",
+    ),
+)
+"""Steps of the code that the model lacks, so that the proof does not cover them."""
+
+OPEN_FACTS = {
+    "Any read may fail. The monitor checks that the fact holds only after an answer.": "lrm.QUORATE crm.QUORATE",
+    "The row's choice has a condition, which is compared.": """
+        lrm.JOB_READY crm.CHANGES_NEEDED crm.FENCE_LOCK_DUE crm.POWERED_OFF crm.POWER_OFF_DUE""",
+    "A timeout or a count decides, and safety must not depend on it.": """
+        lrm.ROUND_LATE lrm.KILL_DUE lrm.RESUME_DUE crm.LOCK_EXPIRED crm.RETIRE_DUE crm.DEPARTURE_PENDING
+        worker.CRASH_LOOPING worker.RETRIES_LEFT worker.TARGET_OVERDUE service.NODE_LOST service.NODE_ONLINE
+        service.NODE_OVERDUE service.MOVE_PAUSED node.ONLINE node.ABSENCE_TIMEOUT""",
+    "A CRM may always stand for election, or agree to a lease, or not.": """
+        crm.ELIGIBLE crm.REQUESTER_MARKED crm.REQUESTER_ISOLATED""",
+    "Operators may change settings and give commands at any time.": """
+        lrm.POLICY_FREEZE lrm.POLICY_MIGRATE crm.RESTART_REQUESTED crm.SHUTDOWN_REQUESTED worker.RESTART_DUE
+        service.REBALANCE service.STOP_REQUESTED service.MIGRATE_REQUESTED service.RELOCATE_REQUESTED
+        service.LIVE_MIGRATABLE service.FENCE_IF_STUCK service.CONFIGURED_ELSEWHERE service.CHANGE_HELD_BACK
+        node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND""",
+    "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
+    "The model has no defects, and no locks on services.": """
+        lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
+        service.CLEANUP_FAILED""",
+    "The note only prevents a repetition.": "service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED",
+    "The proof assumes that a new service runs on no other node.": "service.RUNS_NOWHERE_ELSE service.FOUND_ELSEWHERE",
+}
+"""By reason: the facts to which the model gives any value, so that no value of theirs is a disagreement."""
+
+CONSTANT_FACTS = {
+    "Only a late publication can find its document changed, and late_valid is compared then.": "lrm.STATUS_UNCHANGED",
+    "The model lets a CRM take the manager lock at any time.": "crm.MANAGER_LOCK_SEEN",
+    "No row chooses the service's own node as its target.": "worker.AT_TARGET",
+    "See DIFFERENCES.": "service.SERVICES_MAY_HAVE_MOVED disarm.SERVICES_MAY_HAVE_MOVED",
+}
+"""By reason: the facts that have one value in the model. They are compared, but need not be seen with both values."""
+
+UNCOMPARED_FIELDS = {
+    "The model's actions keep the field, and a later fact or step that reads it is compared.": """
+        next_deadline mode_to_publish kept agreed plan plan_node plan_service plan_destination read_generation
+        late_request late_checked late_renewal late_listed""",
+    "The monitor derives the field from revisions or request ids when a formula reads it.": """
+        lock_unchanged token_current documents_unchanged seen_lock_unchanged lock_untouched late_valid
+        worker_current""",
+    "The field is an input, which the model's environment may change at any time.": """
+        requested_exit maintenance_requested requested_state joined requester""",
+    "Each formula gets the real durations of its node instead.": "other_timing other_lifetime late_other_lifetime",
+    "No daemon can observe the field.": "pending_write stray_start startable_by_hand stale_write",
+}
+"""By reason: the fields for which no write of the model is compared with a real value."""
+
+UNCOMPARED_ACTIONS = {
+    "The model leaves out its rows: see DIFFERENCES.": "ADOPT_CONFIGURED_NODES",
+}
+"""By reason: the actions of the tables that occur in no compared step."""
+
+
+def list_names(by_reason: dict[str, str]) -> set[str]:
+    return {name for names in by_reason.values() for name in names.split()}

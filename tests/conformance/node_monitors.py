@@ -1,0 +1,249 @@
+"""Map an LRM, its watchdog and its workers to the model's fields."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from hacore.documents.schema import lrm_key
+from hacore.lab.sim.node_state import SimProcess
+from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.requests import (
+    Accepted,
+    CloseWatchdog,
+    CollectOutcomes,
+    EndOrphans,
+    Job,
+    KeepAlive,
+    KillServices,
+    OpenWatchdog,
+    Outcome,
+    Probe,
+    Purpose,
+    Refused,
+    Request,
+    ResumeWatchdog,
+    RowFired,
+    Spawn,
+)
+from hacore.protocol.tables import lrm_table as protocol
+from model_check.models.lrm import JOB_KIND_BY_STATE
+from tests.conformance.documents import Documents, is_listed
+from tests.conformance.formulas import NO_TIME, Binding, Values, place
+from tests.conformance.monitor import ModelRun, Monitor, Step
+
+WATCHDOG_CALLS = (OpenWatchdog, KeepAlive, CloseWatchdog, ResumeWatchdog)
+WATCHDOG_ACTIONS = {
+    protocol.OPEN_WATCHDOG,
+    protocol.KEEP_ALIVE,
+    protocol.EXTEND_DEADLINE,
+    protocol.CLOSE_WATCHDOG,
+    protocol.RESUME_WATCHDOG,
+}
+LOCK_REQUESTS = {protocol.TAKE_LOCK, protocol.RENEW_LOCK}
+CHOICES = {protocol.CHOOSE_JOB, protocol.CHOOSE_STOP, protocol.CHOOSE_UPKEEP}
+LATE_ARRIVALS = {
+    **dict.fromkeys(LOCK_REQUESTS, "world.late_renewal_arrives"),
+    protocol.RELEASE_LOCK: "world.late_release_arrives",
+    protocol.PUBLISH: "world.late_publication_arrives",
+}
+
+
+def name_job(job: Job) -> str:
+    return "halt" if job.purpose is Purpose.SHUTDOWN else JOB_KIND_BY_STATE.get(job.state, job.state)
+
+
+class LrmMonitor(Monitor):
+    """For an LRM, a worker lasts from its spawn until the LRM has collected its outcome."""
+
+    def __init__(self, run: ModelRun, process: SimProcess) -> None:
+        super().__init__(run, process)
+        self.n = self.node.name
+        self.binding, self.lock_key = {"n": self.n}, agent_lock_key(self.n)
+        self.jobs: dict[str, Job] = {}
+        """By service: the job of its worker."""
+        self._collected: list[tuple[Job, Outcome]] = []
+        self._results: dict[str, str] = {}
+        """The unpublished outcomes by request id, as of the last step."""
+        self._stopped: set[str] = set()
+        """The services that were stopped for the shutdown, as of the last step."""
+        self.apply_event("world.lrm_dies")
+
+    def on_answer(self, request: Request[Any], answer: Any) -> None:
+        super().on_answer(request, answer)
+        if isinstance(request, Spawn):
+            self.jobs[request.job.sid] = request.job
+        elif isinstance(request, KillServices):
+            self.jobs.clear()
+        elif isinstance(request, CollectOutcomes):
+            self._collected += [(self.jobs.pop(outcome.sid), outcome) for outcome in answer if outcome.request_id]
+
+    def map_inputs(self) -> Values:
+        signals = self.machine.signals
+        requested_exit = "shutdown" if signals - {"restart"} else next(iter(signals), "none")
+        return {
+            **place((self.n,), requested_exit=requested_exit, reset_needed=bool(self.node.reset_reasons)),
+            **self._map_watchdog(),
+            **self._map_jobs(),
+        }
+
+    def _map_watchdog(self) -> Values:
+        deadlines, connection = self.node.saved_deadlines, self.process.connection
+        is_client = connection is not None and connection.number in deadlines
+        reset_at = max(deadlines.values(), default=NO_TIME) + self.durations_s["reset_s"]
+        return place((self.n,), armed=bool(deadlines), orphaned=bool(deadlines) and not is_client, reset_at=reset_at)
+
+    def _map_jobs(self) -> Values:
+        n, sids = self.n, self.read.request_ids
+        return {
+            "worker": {(n, s): "begin" if s in self.jobs else "none" for s in sids},
+            "worker_job": {(n, s): name_job(job) for s, job in self.jobs.items()},
+            "stopped_for_shutdown": {(n, s): s in self._stopped for s in sids},
+            **self._map_outcomes(self._results, self.read),
+        }
+
+    def _map_outcomes(self, results: dict[str, str], documents: Documents) -> Values:
+        """The answer to a freeze is no outcome: the model derives it from ``stopped_for_shutdown``."""
+        states, ids = documents.values["state"], documents.request_ids
+        return {"outcome": {(self.n, s): results.get(ids[s], "none") for s in ids if states[s,] != "freeze"}}
+
+    def _copy_jobs(self) -> None:
+        self._results, self._stopped = dict(self.machine.jobs.changes.results), set(self.machine.jobs.stops.stopped)
+
+    def begin_step(self, fired: RowFired) -> Step:
+        self._compare_collection()
+        step = super().begin_step(fired)
+        if step.row.effect in WATCHDOG_ACTIONS:
+            step.state = replace(step.state, now_s=self.read_clock())
+        elif step.row.effect == protocol.PUBLISH:
+            step.payload = self._results
+        elif step.row.effect == protocol.KILL_SERVICES:  # it must end what the node has now, whatever the LRM has read
+            store = self.run.read_store()
+            runs: Values = {"runs": {(self.n, s): True for s in store.request_ids}}
+            step.state = self.make_state(step.state.values | runs | self._map_outcomes(self._results, store), store)
+        return step
+
+    def _compare_collection(self) -> None:
+        """Compare what the LRM has made of its workers' outcomes since the last step."""
+        state = self.make_state(self._map_jobs(), self.read) if self._collected else None
+        self._copy_jobs()
+        while state and self._collected:
+            job, outcome = self._collected.pop()
+            at, is_current = (self.n, job.sid), job.request_id == self.read.request_ids.get(job.sid)
+            before = state.change(place(at, worker_job=name_job(job), worker_current=is_current))
+            real: Values = {name: {at: values[at]} for name, values in self._map_jobs().items() if at in values}
+            self.compare([self.formulas.actions[f"collect {outcome.code}"]], before, {"n": self.n, "s": job.sid}, real)
+
+    def bind_choice(self, step: Step) -> Binding:
+        return self.binding if CHOICES.isdisjoint(step.row.do) else {"n": self.n, "s": self.machine.jobs.chosen_job.sid}
+
+    def compare_results(self, step: Step) -> None:
+        if step.row.effect in LOCK_REQUESTS:
+            step.state = step.state.change(self._map_peers(step))
+        if isinstance(step.find(*WATCHDOG_CALLS)[1], Refused):  # the deadline may have passed during the call
+            step.state = replace(step.state, now_s=self.read_clock())
+        super().compare_results(step)
+
+    def _map_peers(self, step: Step) -> Values:
+        """Return the peers that the LRM has selected for its lock request. The model allows any."""
+        if step.payload is None:
+            step.payload = self.machine.lease._peers
+        return {"joined": {(m,): is_listed(m, step.payload) for m in self.run.sim.nodes}}
+
+    def map_results(self, step: Step) -> Values:
+        if not step.row.do:
+            return {}
+        self._copy_jobs()
+        real = self._map_lease() | self._map_answers(step)
+        if self.machine.publication.is_release_published:  # the model allows an LRM to forget it
+            real |= place((self.n,), release_published=True)
+        if step.state.values["state"] is step.read.values["state"]:  # otherwise they are about other request ids
+            real |= self._map_jobs()
+        if not CHOICES.isdisjoint(step.row.do):
+            job = self.machine.jobs.chosen_job
+            is_current = job.request_id == self.read.request_ids[job.sid]
+            real |= place((self.n,), job_service=job.sid, job_kind=name_job(job), job_current=is_current)
+            if is_current:
+                real |= place((job.sid,), target=job.target or None)
+        return real
+
+    def _map_lease(self) -> Values:
+        extension = self.machine.lease.extension
+        deadline = NO_TIME if extension.asked_s is None else extension.asked_s + self.durations_s["watchdog_s"]
+        real = place((self.n,), asked=extension.asked_s is not None, asked_deadline=deadline)
+        if extension.needed:  # otherwise the LRM extends no lease
+            real |= place((self.n,), peers_known=True)
+            real["needed"] = {(self.n, m): m in extension.needed for m in self.run.sim.nodes}
+        return real
+
+    def _map_answers(self, step: Step) -> Values:
+        """Return what store, multiplexer and host have really answered and done, whatever the LRM has noted."""
+        at, effect, real = (self.n,), step.row.effect, Values()
+        request, answer = step.find(*WATCHDOG_CALLS)
+        if request or effect in WATCHDOG_ACTIONS:
+            real |= self._map_watchdog()
+            if effect != protocol.CLOSE_WATCHDOG:
+                real |= place(at, watchdog_accepted=isinstance(answer, Accepted))
+        if effect in {*LOCK_REQUESTS, protocol.PUBLISH}:
+            real |= place(at, store_answer="granted" if step.is_granted else "refused")
+        if effect in {protocol.KILL_SERVICES, protocol.END_ORPHANS}:
+            is_nothing_left = bool(step.find(KillServices, EndOrphans)[1])
+            real |= place(at, nothing_left=is_nothing_left, reset_needed=bool(self.node.reset_reasons))
+        if effect == protocol.KILL_SERVICES:
+            real["runs"] = {(self.n, s): True for s in step.state.domains["Service"] if s in self.node.running}
+        return real
+
+    def map_write_inputs(self, step: Step, store: Documents) -> Values:
+        inputs = place((self.n,), lock_unchanged=store.get_lock_revision(self.n) == step.lock_revision)
+        if step.row.effect in LOCK_REQUESTS:
+            inputs |= self._map_peers(step)
+        elif step.row.effect == protocol.PUBLISH:
+            inputs |= self._map_outcomes(step.payload, store)
+        return inputs
+
+    def compare_write(self, step: Step, before: Documents, after: Documents) -> None:
+        real, lock, effect = dict(after.values), after.get_lock(self.n), step.row.effect
+        if effect in LOCK_REQUESTS:
+            real |= place((self.n,), lock_expiry=step.state.now_s + lock["lifetime_s"])
+            real["listed"] = {(self.n, m): is_listed(m, lock.get("peers")) for m in self.run.sim.nodes}
+        if effect == protocol.PUBLISH:  # in the model, the environment adds these to an outcome
+            del real["holder"], real["holder_published"]
+        self.compare([self.formulas.actions[step.row.id]], step.state, self.binding, real)
+        if effect in LATE_ARRIVALS and step is not self.step:
+            key = lrm_key(self.n) if effect == protocol.PUBLISH else self.lock_key
+            is_valid = before.snapshot[key].revision in {step.read.snapshot[key].revision, step.lock_revision}
+            delay = self.compare([self.formulas.actions[f"{step.row.id} (late)"]], step.state, self.binding, {})
+            state = step.state.change(delay | place((self.n,), late_valid=is_valid))
+            self.compare([self.formulas.actions[LATE_ARRIVALS[effect]]], state, self.binding, real)
+
+
+class WorkerMonitor(Monitor):
+    """``runs`` is what really runs on the simulated nodes."""
+
+    def __init__(self, run: ModelRun, process: SimProcess) -> None:
+        super().__init__(run, process)
+        self.job: Job = self.machine.job
+        self.at = self.node.name, self.job.sid
+        self.binding = {"n": self.node.name, "s": self.job.sid}
+        self.read = replace(self.read, values=place((self.job.sid,), target=self.job.target or None))
+        self._runs: Values = {}
+
+    def on_answer(self, request: Request[Any], answer: Any) -> None:
+        if isinstance(request, Probe):
+            self._runs = self._map_runs()
+        super().on_answer(request, answer)
+
+    def _map_runs(self) -> Values:
+        sid = self.job.sid
+        return {"runs": {(n, sid): sid in node.running for n, node in self.run.sim.nodes.items()}}
+
+    def map_inputs(self) -> Values:
+        return self._runs | place(self.at, worker_job=name_job(self.job))
+
+    def map_results(self, step: Step) -> Values:
+        self._runs = self._map_runs()
+        real = place(self.at, worker="none") if self.machine.is_finished else {}
+        # The model lets a service end at any moment, so only a service that runs can contradict it.
+        if step.row.do and self.job.sid in self.node.running:
+            real |= place(self.at, runs=True)
+        return real

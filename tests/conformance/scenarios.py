@@ -1,0 +1,239 @@
+"""Short scripted runs, for the main paths and for what random faults seldom produce. The monitors do the checking."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hacore.documents.schema import SETTINGS, Resource
+from hacore.lab.sim.faults.fault_injection import TIMING
+from hacore.lab.sim.node_links import fencing_setting
+from hacore.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
+from hacore.protocol.requests import PowerOutcome
+from tests.conformance.compared_run import Monitors
+from tests.conformance.comparison import Comparison
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+
+SID = "guest:1"
+LOCK = agent_lock_key("n1")
+
+
+class ComparedCluster(SimulatedCluster):
+    """Three nodes with monitors, and one service, which runs on n1."""
+
+    def __init__(self, comparison: Comparison) -> None:
+        self.comparison = comparison
+        super().__init__(SID, timing=TIMING)
+
+    def start(self) -> None:
+        Monitors(self.sim, self.comparison)
+        super().start()
+
+    def await_state(self, state: str) -> None:
+        self.wait_until(90, lambda: self.operator.service_state(SID) == state)
+
+    def await_event(self, kind: str) -> None:
+        events = self.sim.events.entries
+        earlier = len(events)
+        self.wait_until(90, lambda: any(event["event"] == kind for event in events[earlier:]))
+
+    def add_devices(self, behaviour: str) -> None:
+        self.sim.write(SETTINGS, {"fencing": fencing_setting(self.sim.nodes)})
+        self.sim.handler.fence_devices.behaviours = [behaviour]
+
+    def restart_lrm(self) -> None:
+        self.sim.send_signal(self.sim.nodes["n1"], "lrm", "restart")
+        self.await_state("freeze")
+
+    def hold_write(self, kind: str, key: str) -> Callable[[], None]:
+        """Run until a daemon of this kind writes the document, and return a function that delivers the write."""
+        held: list[Callable[[], None]] = []
+        self.sim.defer_write = lambda by, request: held.append if by.kind == kind and key in request.writes else None
+        self.wait_until(90, lambda: bool(held))
+        self.sim.defer_write = lambda *_: None
+        return held[0]
+
+
+def cut_off_node(cluster: ComparedCluster) -> None:
+    cluster.sim.cut("n1")
+    cluster.await_event("service_recovered")
+
+
+def extend_lease(cluster: ComparedCluster) -> None:
+    """The peers extend the lease, until one of them is no longer reached."""
+    node = cluster.sim.nodes["n1"]
+    node.store_fails = True
+    cluster.await_event("lease_extended")
+    node.unreachable_peers.add("n3")
+    cluster.await_event("service_recovered")
+
+
+def update_lrm(cluster: ComparedCluster) -> None:
+    cluster.restart_lrm()
+    cluster.await_state("started")
+
+
+def relocate_service(cluster: ComparedCluster) -> None:
+    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.await_event("service_started")
+
+
+def refuse_moves(cluster: ComparedCluster) -> None:
+    """The service cannot leave its node. During a second attempt, an operator edits its node."""
+    cluster.sim.services.pinned.add(SID)
+    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.await_state("relocate")
+    cluster.await_state("started")
+    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.await_state("relocate")
+    cluster.operator.configure(SID, Resource("n3"))
+    cluster.await_state("error")
+    cluster.operator.request(SID, "disabled")
+    cluster.await_state("stopped")
+
+
+def lose_node_in_maintenance(cluster: ComparedCluster) -> None:
+    cluster.operator.request(SID, "stopped")
+    cluster.await_state("stopped")
+    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.sim.power_off("n1", "power")
+    cluster.sim.run(30)
+
+
+def fail_to_disable(cluster: ComparedCluster) -> None:
+    cluster.sim.services.stuck.add(SID)
+    cluster.operator.request(SID, "disabled")
+    cluster.await_state("error")
+    cluster.operator.request(SID, "started")
+    cluster.sim.run(2)
+
+
+def add_service_that_runs_elsewhere(cluster: ComparedCluster) -> None:
+    cluster.sim.nodes["n2"].running.add("ct:2")
+    cluster.operator.configure("ct:2", Resource("n1"))
+    cluster.await_event("already_running")
+
+
+def recover_locked_service(cluster: ComparedCluster) -> None:
+    cluster.operator.change_service(SID, "lock")
+    cluster.sim.services.abandoned.add(SID)
+    cluster.sim.power_off("n1", "power")
+    cluster.await_event("service_unlocked")
+
+
+def start_many_services(cluster: ComparedCluster) -> None:
+    for number in range(6):
+        cluster.operator.configure(f"ct:{number}", Resource("n1"))
+    cluster.sim.run(3 * TIMING.monitor_s)
+
+
+def remove_last_service(cluster: ComparedCluster) -> None:
+    cluster.operator.request(SID, "stopped")
+    cluster.await_state("stopped")
+    cluster.operator.configure(SID, None)
+    cluster.await_event("lock_released_idle")
+
+
+def delay_lock_request(cluster: ComparedCluster) -> None:
+    """The request of a restarted LRM arrives when its lock is held for fencing."""
+    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+    deliver = cluster.hold_write("lrm", LOCK)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(90, lambda: cluster.sim.store[LOCK].value["owner"] == FENCING_OWNER)
+    deliver()
+
+
+def renew_during_fencing(cluster: ComparedCluster) -> None:
+    """A renewal arrives after the master has decided to take the lock."""
+    renew = cluster.hold_write("lrm", LOCK)
+    cluster.sim.power_off("n1", "power")
+    fence = cluster.hold_write("crm", LOCK)
+    renew()
+    fence()
+
+
+def renew_after_power_off(cluster: ComparedCluster) -> None:
+    cluster.add_devices("works")
+    renew_during_fencing(cluster)
+
+
+def answer_earlier_power_off(cluster: ComparedCluster) -> None:
+    cluster.add_devices("hangs")
+    cluster.sim.cut("n1")
+    cluster.await_event("power_off_asked")
+    master = cluster.get_daemon(cluster.operator.find_master(), "crm")
+    master.power_outcomes.append(PowerOutcome("n1", cluster.sim.store[LOCK].revision - 1, True, ""))
+    cluster.sim.wake(master)
+    cluster.await_event("service_recovered")
+
+
+def repeat_power_off(cluster: ComparedCluster) -> None:
+    """A node with a frozen service is lost, and its device works only at the second attempt."""
+    cluster.add_devices("fails")
+    cluster.restart_lrm()
+    cluster.sim.cut("n1")
+    cluster.await_event("power_off_failed")
+    cluster.add_devices("works")
+    cluster.await_event("service_recovered")
+
+
+def await_expiry_report(cluster: ComparedCluster) -> None:
+    """The lock does not list the master. A listed node has reported the expiry of an earlier revision."""
+    sim = cluster.sim
+    sim.power_off("n3", "power")
+    cluster.wait_until(30, lambda: sim.store[LOCK].value["peers"] == ["n1", "n2"])
+    sim.power_off("n1", "power")
+    sim.power_off("n2", "power")
+    sim.write(expiry_key("n2"), {"n1": sim.store[LOCK].revision - 1})
+    sim.boot("n3")
+    cluster.await_state("fence")
+    sim.run(TIMING.lock_ttl_s)
+    sim.boot("n2")
+    cluster.await_event("service_recovered")
+
+
+def outlast_grace_period(cluster: ComparedCluster) -> None:
+    sim = cluster.sim
+    sim.shut_down("n2", "shutdown")
+    sim.shut_down("n3", "shutdown")
+    cluster.wait_until(60, lambda: not (sim.nodes["n2"].powered or sim.nodes["n3"].powered))
+    sim.power_off("n1", "power")
+    sim.boot("n2")
+    cluster.await_event("service_recovered")
+
+
+def follow_to_lost_node(cluster: ComparedCluster) -> None:
+    """The service is moved without hacore, to a node that was confirmed to be off before that."""
+    sim = cluster.sim
+    sim.power_off("n3", "power")
+    sim.run(20)
+    cluster.operator.confirm_off("n3")
+    sim.run(3)
+    sim.nodes["n1"].running.discard(SID)
+    sim.services.owners[SID] = "n3"
+    cluster.await_state("new")
+    sim.run(3)
+    cluster.operator.confirm_off("n3")
+    cluster.await_event("service_recovered")
+
+
+SCENARIOS = (
+    cut_off_node,
+    extend_lease,
+    update_lrm,
+    relocate_service,
+    refuse_moves,
+    lose_node_in_maintenance,
+    fail_to_disable,
+    add_service_that_runs_elsewhere,
+    recover_locked_service,
+    start_many_services,
+    remove_last_service,
+    delay_lock_request,
+    renew_during_fencing,
+    renew_after_power_off,
+    answer_earlier_power_off,
+    repeat_power_off,
+    await_expiry_report,
+    outlast_grace_period,
+    follow_to_lost_node,
+)

@@ -1,0 +1,175 @@
+"""The comparison finds one-line bugs in facts, conditions of writes and actions, and names what differs."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from types import CodeType
+from typing import Any
+
+import pytest
+
+from hacore.daemons.assignments import NodeDuties
+from hacore.daemons.crm import Crm, NodeWatch, PowerOffs
+from hacore.daemons.leases import Lease, LeaseExtension
+from hacore.daemons.lrm import Lrm, Publication
+from hacore.daemons.worker import Worker
+from hacore.manager import services
+from hacore.protocol.locks import ChangeTracker
+from hacore.protocol.tables import FENCED, service_table, worker_table
+from tests.conformance import scenarios
+from tests.conformance.compared_run import compare_run
+from tests.conformance.comparison import Comparison, DisagreementError
+from tests.conformance.limits import DIFFERENCES
+
+
+@dataclass(frozen=True)
+class PlantedBug:
+    function: Any
+    old: str
+    new: str
+    message: str
+    scenario: Callable[[scenarios.ComparedCluster], None] | None = None
+    """None: random runs."""
+
+    def compile(self) -> CodeType:
+        """Return the function's code with the bug."""
+        code, source = self.function.__code__, inspect.getsource(self.function)
+        assert source.count(self.old) == 1
+        module = Path(code.co_filename).read_text().replace(source, source.replace(self.old, self.new))
+        functions = walk_code(compile(module, code.co_filename, "exec"))
+        return next(it for it in functions if (it.co_name, it.co_firstlineno) == (code.co_name, code.co_firstlineno))
+
+    def run(self) -> None:
+        if self.scenario:
+            self.scenario(scenarios.ComparedCluster(Comparison(DIFFERENCES)))
+            return
+        for seed in range(30):
+            compare_run(seed, Comparison(DIFFERENCES))
+
+
+def walk_code(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from walk_code(constant)
+
+
+BUGS = {
+    "earlier power-off counts": PlantedBug(
+        PowerOffs.collect_outcomes,
+        " and self.revisions.get(outcome.target) == outcome.revision",
+        "",
+        "crm.master.fence_powered_off needs power_off",
+        scenarios.answer_earlier_power_off,
+    ),
+    "earlier report of expiry counts": PlantedBug(
+        NodeWatch._has_expired,
+        " == snapshot[key].revision",
+        "",
+        "crm.master.fence needs count_end, expiry_reported",
+        scenarios.await_expiry_report,
+    ),
+    "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = False", "pass", "lrm.GRANTED is True"),
+    "deadline is a millisecond late": PlantedBug(
+        Lrm._keep_alive, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
+    ),
+    "extension counts from the agreement": PlantedBug(
+        Lrm._extend_deadline,
+        "move(asked_s)",
+        "move(self.now_s)",
+        "lrm.lost.extend: reset_at is",
+        scenarios.extend_lease,
+    ),
+    "one agreement is enough": PlantedBug(
+        vars(LeaseExtension)["is_agreed"].fget,
+        "not self.missing",
+        "bool(self._agreed)",
+        "lrm.PEERS_AGREED is True",
+        scenarios.extend_lease,
+    ),
+    "agreement restarts no count": PlantedBug(
+        Crm._restart_lock_count, "self.now_s", "0.0", "extend_lease: count_end is", scenarios.extend_lease
+    ),
+    "lock expires early": PlantedBug(
+        ChangeTracker.is_expired, "<= 0", "<= 4", "crm.master.fence needs count_end", scenarios.cut_off_node
+    ),
+    "lock names a short lifetime": PlantedBug(
+        Lrm._take_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
+    ),
+    "peers of an unanswered renewal are not asked": PlantedBug(
+        Lease.add_peers, "include(self._peers", "include(()", "needed is False, not True"
+    ),
+    "fencing ignores a renewal": PlantedBug(
+        Crm._agent_lock_revision,
+        "{key: self.snapshot[key].revision}",
+        "{}",
+        "crm.AGENT_LOCK_SEEN is True",
+        scenarios.renew_during_fencing,
+    ),
+    "power-off outlasts a renewal": PlantedBug(
+        Crm._power_off_revision,
+        "return {",
+        "return {} and {",
+        "crm.LOCK_UNTOUCHED is True",
+        scenarios.renew_after_power_off,
+    ),
+    "late publication is not checked": PlantedBug(
+        Lrm._status_unchanged,
+        "return {",
+        "return {} and {",
+        "late_publication_arrives needs late_checked, late_valid|publish: (mode|generation|published_outcome) is",
+    ),
+    "release keeps its generation": PlantedBug(
+        Publication.choose_mode, "+= 1", "+= 0", "publish: generation is 0, not 1", scenarios.update_lrm
+    ),
+    "freeze acknowledges nothing": PlantedBug(
+        services.ACTIONS[service_table.ACKNOWLEDGE],
+        "case.condition.lrm.generation",
+        "0",
+        "service.NEW_RELEASE_REQUESTED is True",
+        scenarios.update_lrm,
+    ),
+    "running service is releasable": PlantedBug(
+        NodeDuties.is_idle,
+        "self._is_record_idle(record)",
+        "record.state != 'new'",
+        "lrm.RELEASABLE is True",
+        scenarios.update_lrm,
+    ),
+    "lost counts as fenced": PlantedBug(
+        services.FACTS[FENCED], ".fenced", ".lost", "service.FENCED is True", scenarios.cut_off_node
+    ),
+    "any answer is a success": PlantedBug(
+        services.FACTS[service_table.SUCCEEDED],
+        '== "success"',
+        '!= ""',
+        "service.SUCCEEDED is True",
+        scenarios.refuse_moves,
+    ),
+    "power-off before a move counts": PlantedBug(
+        Crm._write, "self.decisions.chosen.holders", "()", "service.NODE_OFF is True", scenarios.follow_to_lost_node
+    ),
+    "kill leaves a service out": PlantedBug(
+        NodeDuties.kill_jobs,
+        "in sids if",
+        "in sids[1:] if",
+        "lrm.lost.kill: runs is True, not False",
+        scenarios.cut_off_node,
+    ),
+    "broken counts as stopped": PlantedBug(
+        Worker.evaluators[worker_table.RUNNING], '!= "stopped"', '== "running"', "worker.RUNNING is False"
+    ),
+}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "bug", [pytest.param(bug, id=name, marks=() if bug.scenario else pytest.mark.slow) for name, bug in BUGS.items()]
+)
+def test_planted_bug_disagrees_with_the_model(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bug.function, "__code__", bug.compile())
+    with pytest.raises(DisagreementError, match=bug.message):
+        bug.run()
