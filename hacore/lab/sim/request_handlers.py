@@ -556,12 +556,13 @@ class RequestHandler:
 
     def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> tuple[bool, bool]:
         """End the commands that an earlier LRM has left."""
+        operations, own = lrm.node.operations, {worker.number for worker in lrm.node.workers}
         # While a service hangs, commands cannot be killed.
         if not self.sim.services.hanging:
-            lrm.node.operations.clear()
-        if lrm.node.operations:
+            operations.intersection_update(own)
+        if operations - own:
             self.sim.disturb(lrm.node)
-        return False, not lrm.node.operations
+        return False, operations <= own
 
     def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> tuple[bool, Any]:
         node, services = lrm.node, self.sim.services
