@@ -36,7 +36,7 @@ DIFFERENCES = (
     ),
     Difference(
         r"lrm\.\w+\.stop needs node_of, .*|lrm\.STOP_(READY|DUE) is True",
-        "A shutdown also stops a service that is arriving by a live move. In the model, the end of the node does.",
+        "A shutdown also stops a service that is moving to the node. In the model, the end of the node does.",
         _has_arriving_service,
     ),
     Difference(
@@ -52,6 +52,11 @@ DIFFERENCES = (
     Difference(
         r"lrm\.wait\.stop \(pending\): (worker is begin, not none|worker_job is halt, not start)",
         "The model stops the services of an unguarded node in one step, without workers.",
+    ),
+    Difference(
+        r"lrm\.wait\.(end_orphans|resume): (worker is begin, not none|worker_job is halt, not start)",
+        "The workers of these stops are no orphans, so they continue.",
+        lambda found: found.get("worker_job") == "halt",
     ),
     Difference(
         r"lrm\.\S+ \((refused|too late)\)(: (reset_at|armed|orphaned) is| needs armed,) .*",

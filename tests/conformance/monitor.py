@@ -6,7 +6,7 @@ when the store applies it, and the other effects when the step ends.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -117,7 +117,7 @@ class Monitor:
 
     def make_state(self, values: Values, documents: Documents) -> State:
         nodes = self.run.sim.nodes
-        domains = {"Node": nodes, "Manager": nodes, "Service": documents.request_ids}
+        domains: dict[str, Collection[str]] = {"Node": nodes, "Manager": nodes, "Service": documents.request_ids}
         return State(values | documents.values, domains, self.now_s, self.durations_s)
 
     def map_state(self, name: str) -> State:

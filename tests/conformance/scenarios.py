@@ -40,6 +40,13 @@ class ComparedCluster(SimulatedCluster):
         self.sim.write(SETTINGS, {"fencing": fencing_setting(self.sim.nodes)})
         self.sim.handler.fence_devices.behaviours = [behaviour]
 
+    def migrate_new_guest(self) -> None:
+        """Start a guest on n1, and request a slow live move to n2."""
+        self.operator.configure("vm:2", Resource("n1"))
+        self.sim.run(3)
+        self.sim.services.hanging.add("vm:2")
+        self.operator.give_command("migrate vm:2 n2")
+
     def restart_lrm(self) -> None:
         self.sim.send_signal(self.sim.nodes["n1"], "lrm", "restart")
         self.await_state("freeze")
@@ -75,6 +82,41 @@ def update_lrm(cluster: ComparedCluster) -> None:
 def relocate_service(cluster: ComparedCluster) -> None:
     cluster.operator.give_command(f"relocate {SID} n2")
     cluster.await_event("service_started")
+
+
+def balance_start(cluster: ComparedCluster) -> None:
+    cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
+    cluster.sim.run(3)
+    cluster.operator.configure("ct:2", Resource("n1"))
+    cluster.await_event("service_started")
+
+
+def migrate_to_unguarded_node(cluster: ComparedCluster) -> None:
+    cluster.migrate_new_guest()
+    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 60)
+    cluster.await_event("move_failed")
+
+
+def shut_down_target(cluster: ComparedCluster) -> None:
+    cluster.migrate_new_guest()
+    cluster.await_event("move_started")
+    cluster.sim.pause(cluster.get_daemon(cluster.operator.find_master(), "crm"), 30)
+    cluster.sim.shut_down("n2", "shutdown")
+    cluster.await_event("daemon_exit")
+
+
+def stop_without_multiplexer(cluster: ComparedCluster) -> None:
+    """A disarmed node shuts down. In each round, its new LRM looks for orphans, which its own stop is not."""
+    sim = cluster.sim
+    cluster.operator.give_command("disarm-ha ignore")
+    cluster.await_event("disarmed")
+    sim.pause(cluster.get_daemon("n1", "mux"), 60)
+    sim.kill(cluster.get_daemon("n1", "lrm"))
+    sim.services.hanging.add(SID)
+    sim.shut_down("n1", "shutdown")
+    cluster.await_event("service_stopping")
+    sim.services.hanging.clear()
+    cluster.await_event("service_stopped")
 
 
 def refuse_moves(cluster: ComparedCluster) -> None:
@@ -221,6 +263,10 @@ SCENARIOS = (
     extend_lease,
     update_lrm,
     relocate_service,
+    balance_start,
+    migrate_to_unguarded_node,
+    shut_down_target,
+    stop_without_multiplexer,
     refuse_moves,
     lose_node_in_maintenance,
     fail_to_disable,
