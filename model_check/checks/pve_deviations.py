@@ -121,9 +121,9 @@ while a master is about to write one."""
 
 def prove_deviation(deviation: Deviation) -> Iterator[Obligation]:
     """Prove that each new step preserves the invariant, and that all steps preserve what is added to it."""
-    config = (
-        PROOF_CONFIG if deviation.affects("lrm") else replace(PROOF_CONFIG, policy=SHUTDOWN_POLICIES[0])
-    )  # the shutdown policy matters to LRMs only
+    config = replace(PROOF_CONFIG, events=PROOF_CONFIG.events - {"untracked"})  # that event describes hacore's code
+    if not deviation.affects("lrm"):  # the shutdown policy matters to LRMs only
+        config = replace(config, policy=SHUTDOWN_POLICIES[0])
     own, changed = (
         build_pve_model(config, tables, (TABLES, deviation.tables)) for tables in (TABLES, deviation.tables)
     )
