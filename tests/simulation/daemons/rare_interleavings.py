@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -17,8 +18,9 @@ from hacore.lab.sim.simulated_host import SimulatedDriver
 from hacore.lab.sim.state_checker import InvariantChecker
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import agent_lock_key
+from hacore.protocol.properties import SINGLE_OWNER
 from hacore.protocol.requests import Transact
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 
 
 class CheckedCluster(SimulatedCluster):
@@ -433,3 +435,45 @@ def fence_a_node_with_a_pending_write(**options: Any) -> None:
     cluster.sim.services.on_shared_storage.add(sid)
     cluster.operator.give_command(f"fence {name}")
     cluster.wait_until(30, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+
+
+def move_a_guest_by_hand_to_a_lost_node(**options: Any) -> None:
+    """The node has never guarded the guest. In the second run, hacore was about to move it there itself."""
+    for is_relocating in (False, True):
+        cluster = SimulatedCluster("guest:1", **options)
+        cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
+        cluster.sim.run(5)
+        if is_relocating:
+            cluster.operator.give_command("relocate guest:1 n3")
+            cluster.wait_until(5, partial(_has_state, cluster, "guest:1", "relocate"))
+        cluster.sim.nodes["n1"].running.discard("guest:1")
+        cluster.sim.services.owners["guest:1"] = "n3"
+        cluster.sim.nodes["n3"].running.add("guest:1")
+        cluster.sim.cut("n3")
+        cluster.sim.run(40)
+
+
+def _has_state(cluster: SimulatedCluster, sid: str, state: str) -> bool:
+    return cluster.operator.service_state(sid) == state
+
+
+def edit_the_node_during_a_relocation(**options: Any) -> None:
+    """The worker refuses the move, so the service keeps running on its source, in state error."""
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.sim.pause(cluster.get_daemon("n1", "lrm"), 1.5)
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_for_state("ct:1", "relocate")
+    cluster.operator.configure("ct:1", Resource("n3"))
+    cluster.wait_for_state("ct:1", "error")
+    cluster.sim.run(5)
+    assert cluster.operator.find_nodes("ct:1") == ["n1"]
+
+
+def let_a_service_in_error_become_stoppable(**options: Any) -> None:
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.sim.services.stuck.add("ct:1")
+    cluster.operator.request("ct:1", "stopped")
+    cluster.wait_for_state("ct:1", "error")
+    cluster.sim.services.stuck.clear()
+    cluster.sim.run(5)
+    assert cluster.operator.find_nodes("ct:1") == ["n1"]

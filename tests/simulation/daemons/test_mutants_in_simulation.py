@@ -85,8 +85,11 @@ def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(kinds))
 
 
-KILLED_MUTANTS = {
-    kill.mutant: find_fault_kinds(kill.config, builtin_mutants()[kill.mutant].row) for kill in REQUIRED_KILLS
+KILLED_MUTANTS = {kill.mutant: kill.config for kill in REQUIRED_KILLS}
+SEARCHED_MUTANTS = {
+    name: find_fault_kinds(config, builtin_mutants()[name].row)
+    for name, config in KILLED_MUTANTS.items()
+    if name not in UNDETECTED_MUTANTS
 }
 
 
@@ -128,7 +131,7 @@ def find_shared_targets(row: str, fault_kinds: tuple[str, ...]) -> list[list[Tar
 
 def is_found_by_the_search(name: str) -> bool:
     """Return whether a targeted run fails with the mutant. hacore's own tables must pass the same run."""
-    fault_kinds = KILLED_MUTANTS[name]
+    fault_kinds = SEARCHED_MUTANTS[name]
     targets = find_shared_targets(builtin_mutants()[name].row, fault_kinds)
     for number in range(MAX_RUNS if targets else 0):
         make_run = partial(make_targeted_run, targets, number, SMALL_CLUSTER, fault_kinds=fault_kinds)
@@ -164,7 +167,7 @@ def is_revealed_by_a_scenario(name: str) -> bool:
 @pytest.mark.timeout(3600)
 def test_targeted_faults_find_the_mutants() -> None:
     """Which ones the search misses changes with the random faults, but how many hardly does."""
-    missed = [name for name in KILLED_MUTANTS if name not in UNDETECTED_MUTANTS and not is_found_by_the_search(name)]
+    missed = [name for name in SEARCHED_MUTANTS if not is_found_by_the_search(name)]
     print(f"the search missed {len(missed)} mutants:", *missed, sep="\n")
     assert [name for name in missed if not is_revealed_by_a_scenario(name)] == []
     assert len(missed) <= MAX_MISSED, missed
@@ -187,8 +190,7 @@ def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
 
 
 def test_documented_numbers_of_mutants() -> None:
-    searched = KILLED_MUTANTS.keys() - UNDETECTED_MUTANTS.keys()
-    assert f"{len(searched)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
+    assert f"{len(SEARCHED_MUTANTS)} of the {len(KILLED_MUTANTS)} mutants" in PAGE
     assert f"all but {MAX_MISSED} of them, each within {MAX_RUNS} runs" in PAGE
     reproduced = sum(why in SCENARIOS for why in UNDETECTED_MUTANTS.values())
     assert f"- {reproduced} need a coincidence" in PAGE
