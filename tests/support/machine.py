@@ -108,8 +108,11 @@ class Machine:
 
     def has_address(self, address: str) -> bool:
         """Whether the machine is on, and has the IPv4 address. Starts no program."""
+        process = self._systemd.unshare_process
         with suppress(OSError):
-            return f"-- {address}\n" in Path(f"/proc/{self._systemd.unshare_process.pid}/net/fib_trie").read_text()
+            routes = Path(f"/proc/{process.pid}/net/fib_trie").read_text()
+            # Once the process was reaped, its number may belong to a process of another machine.
+            return process.returncode is None and f"-- {address}\n" in routes
         return False
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:

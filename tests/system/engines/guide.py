@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import TypeAlias
 
+from hacore.linux.clock import now_s
 from tests.support.doc_commands import read_sections
 from tests.support.systemd_machine import ROOT
 from tests.system.engines.lab import EngineCluster, EngineMachine
@@ -136,4 +137,8 @@ class Workload:
         a, b = self.cluster.machines
         while not self._stopped.wait(SAMPLE_INTERVAL_S):
             # The third sample excludes a move between the first two.
-            self.overlaps |= {name for name, has in self.parts.items() if has(a) and has(b) and has(a)}
+            if doubled := {name for name, has in self.parts.items() if has(a) and has(b) and has(a)}:
+                self.overlaps |= doubled
+                print(
+                    f"{now_s()}: two copies of {doubled}; last resets:", a.watchdog.expired_s(), b.watchdog.expired_s()
+                )
