@@ -81,7 +81,7 @@ def declare_cluster(
 ) -> tuple[Model, Environment, dict[str, TableSemantics]]:
     """Return a model without actions, its environment, and the meaning of each table."""
     dims, (lrm_type, plans_type) = Dimensions.of(config), semantics_types
-    episodes = FaultEpisodes(dims, config, frozenset(row.id for row in tables["service"].rows if row.target == "fence"))
+    episodes = FaultEpisodes(dims, config, tuple(row.id for row in tables["service"].rows if row.target == "fence"))
     fields = build_fields(dims, config, *(versions or (tables,)))
     model = model_type(config.name, [*fields, *Leases(dims, config).fields(), *episodes.fields()])
     model.premises += [

@@ -32,7 +32,7 @@ class FaultEpisodes:
 
     dims: Dimensions
     config: ModelConfig
-    marking_rows: frozenset[str]
+    marking_rows: tuple[str, ...]
     """Rows by which a master marks a service for fencing: their target is ``fence``."""
 
     def fields(self) -> Iterator[Field]:

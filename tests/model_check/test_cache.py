@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
+import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -158,6 +160,17 @@ def test_liveness_is_reused_unless_a_row_that_fires_or_the_fairness_changes() ->
     assert check(without="service.started.retry") == (Verdict.LIVENESS, False)
     empty = tuple(replace(assumption, groups=lambda *_: iter(())) for assumption in STARTABLE_RUNS.assumptions)
     assert check(replace(STARTABLE_RUNS, assumptions=empty)) == (Verdict.LIVENESS, False)
+
+
+@pytest.mark.slow
+def test_another_process_reuses_the_explorations_of_unchanged_models(tmp_path: Path) -> None:
+    """The order of a set differs between processes, so it must not reach a formula."""
+    file = tmp_path / "mine.json"
+    file.write_text(json.dumps({"copy": export(copy_table.COPY)}))
+    command = [sys.executable, "-m", "hacore", "protocol", "check", "--quick", "--json", "--only", "liveness"]
+    subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "1"})
+    output = subprocess.check_output([*command, "--tables", file], env=os.environ | {"PYTHONHASHSEED": "2"})
+    assert {check["is_cached"] for check in json.loads(output)["checks"]} == {True}
 
 
 # ---------------------------------------------------------------------------------------------------------- proofs
