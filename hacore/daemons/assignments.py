@@ -153,7 +153,8 @@ class NodeDuties:
             config=resource.config,
             target=record.target,
             timeout_s=record.timeout_s,
-            here=resource.node == self.node,
+            # The refusal of a repeated live move would hide that the service has arrived on its target.
+            here=resource.node == self.node or record.state == "migrate",
             retries_left=resource.max_restart - tries,
             tries=tries,
             version=resource.version,

@@ -317,7 +317,7 @@ class Job:
     target: str = ""
     timeout_s: float | None = None
     here: bool = True
-    """Whether the resources document places the service on this node."""
+    """Whether the resources document places the service on this node; for a live move, on any node."""
     retries_left: int = 0
     """How many more failed starts are retried on this node before the failure is reported to the master."""
     tries: int = 0

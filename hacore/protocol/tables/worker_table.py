@@ -23,7 +23,11 @@ master knows no such state, and the service stays guarded. An upgrade of its pac
 is never aborted: that would leave the package broken.
 """
 
-ASSIGNED_HERE = Fact("ASSIGNED_HERE", FactSource.LOCAL, "The resources document places the service on this node.")
+ASSIGNED_HERE = Fact(
+    "ASSIGNED_HERE",
+    FactSource.LOCAL,
+    "The resources document places the service on this node; for a live move, on any node.",
+)
 IN_ERROR = Fact("IN_ERROR", FactSource.LOCAL, "The record's state is error.")
 WANT_RUNNING = Fact("WANT_RUNNING", FactSource.LOCAL, "The record's state is started.")
 WANT_STOPPED = Fact("WANT_STOPPED", FactSource.LOCAL, "The record's state is request_stop or stopped.")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.documents.schema import SETTINGS
+from hacore.documents.schema import SETTINGS, Resource
 from hacore.evidence import verdicts
 from hacore.lab.sim.faults.fault_injection import FaultRun
 from hacore.lab.sim.node_links import fencing_setting
@@ -109,3 +109,14 @@ def test_guest_recovered_to_its_unknown_holder_runs_twice() -> None:
     cluster.on_row("n3/lrm", "lrm.wait.needed", cut_holder)
     with pytest.raises(ViolationError, match="SingleOwner"):
         cluster.sim.run(120)
+
+
+def test_repeated_live_move_is_completed_although_the_node_was_edited() -> None:
+    """A refusal would lead to the state error, whose way out forgets that the guest may run on the target."""
+    cluster = SimulatedCluster("vm:1", "ct:2")
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+    cluster.operator.configure("vm:1", Resource("n3"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
+    assert cluster.operator.find_nodes("vm:1") == ["n2"]

@@ -261,6 +261,15 @@ def test_job_has_the_releases_and_declarations_of_its_service() -> None:
     assert move == Job("7", "proc:removed", "migrate", {}, "n2", here=False)
 
 
+@pytest.mark.parametrize(("state", "is_here"), [("migrate", True), ("relocate", False)])
+def test_only_a_live_move_ignores_the_configured_node(state: str, is_here: bool) -> None:
+    record = record_on("n1", state, target="n2")
+    duties = replace(node_duties(record), configured={"proc:0": Resource("n3")})
+    job = duties.make_job("proc:0", record, executed=False, tries=0)
+    assert job
+    assert job.here == is_here
+
+
 def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> None:
     cancelled = ServiceRecord("migrate", "n1", "8", cancellation="late")
     duties = node_duties(record_on("n1", "started", cancellation="late"), record_on("n1", "migrate"), cancelled)

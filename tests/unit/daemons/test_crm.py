@@ -255,6 +255,15 @@ def test_manager_lock_is_taken_renewed_and_released(crm: CrmBench, signals: tupl
         assert (crm.get_lock(MANAGER_LOCK_KEY), crm.list_events()) == (lock, events)
 
 
+@pytest.mark.parametrize(("owner", "kept"), [("n1", {"n2"}), ("n3", set()), ("", set())])
+def test_power_offs_are_forgotten_unless_the_manager_lock_was_kept(crm: CrmBench, owner: str, kept: set[str]) -> None:
+    crm.put(MANAGER_LOCK_KEY, Lock(owner, 1))
+    crm.observe(110)
+    crm.daemon.power_offs.record_confirmation("n2", 1)
+    crm.perform(table.TAKE_MANAGER_LOCK)
+    assert crm.daemon.power_offs.verified == kept
+
+
 def test_deposed_master_does_not_adopt_the_token_of_its_successor(crm: CrmBench) -> None:
     crm.run_round(100)
     crm.put(MANAGER_LOCK_KEY, Lock("n3", 2))
