@@ -184,7 +184,10 @@ class CheckRun:
             yield Job("spec", spec_config.name, partial(check_spec, spec_config))
 
     def _list_tlc_comparisons(self) -> Iterator[Job]:
-        for config in (*TLC_CONFIGS, BENCHMARK_CONFIG) if self.level is Level.LONG else TLC_CONFIGS:
+        # The refinement of the failover already compares the numbers of states for two nodes.
+        with_one_node = [config for config in TLC_CONFIGS if config.nodes == 1]
+        counted = [*TLC_CONFIGS, BENCHMARK_CONFIG] if self.level is Level.LONG else with_one_node
+        for config in counted:
             yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
         for config in LONG_REFINEMENT_CONFIGS if self.level is Level.LONG else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
