@@ -59,7 +59,7 @@ def _judge(search: StallSearch, prop: LivenessProperty, tables: Mapping[str, Tab
         sentence=describe_liveness(prop),
         verdict=verdict,
         seconds=time.perf_counter() - begin,
-        figures={"distinct states": result.states, "fair groups": result.groups, **config_figures(prop.config)},
+        figures={"distinct states": result.states, "fair groups": len(search.fairness), **config_figures(prop.config)},
         problem=problem,
         violations=tuple(narrate(violation, result.ground, tables) for violation in violations),
     )
@@ -82,7 +82,6 @@ class SearchResult:
     lasso: Lasso | None
     triggered: bool
     states: int
-    groups: int
 
 
 class StallSearch:
@@ -103,7 +102,7 @@ class StallSearch:
     def run(self) -> SearchResult:
         explored = explore(self.ground, invariants=(), sometimes={"triggered": self.given & ~self.goal})
         lasso = find_lasso(self.ground, self.given, self.goal, self.fairness, exploration=explored)
-        return SearchResult(self.ground, lasso, explored.seen["triggered"], explored.distinct, len(self.fairness))
+        return SearchResult(self.ground, lasso, explored.seen["triggered"], explored.distinct)
 
 
 def lasso_counterexample(prop: LivenessProperty, ground: GroundModel, lasso: Lasso) -> Violation:
