@@ -7,17 +7,14 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
 from hacore.cli import main
 from hacore.protocol.catalog import TABLES, export
-from hacore.protocol.table import Table
 from hacore.protocol.tables import copy_table, lrm_table
 from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
@@ -34,6 +31,7 @@ from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
+from tests.model_check.changed_tables import change_row
 
 ROW = "lrm.wait.take_lock"
 
@@ -176,10 +174,6 @@ def test_another_process_reuses_the_explorations_of_unchanged_models(tmp_path: P
 # ---------------------------------------------------------------------------------------------------------- proofs
 
 
-def change_row(**changes: Any) -> Mapping[str, Table]:
-    return substitute_rows(lrm_table.LRM, {ROW: replace(lrm_table.LRM.by_id[ROW], **changes)})
-
-
 def prove(prover: Prover) -> list[Obligation]:
     proved = KnownProofs(prover, ResultCache())
     return list(proved.complete(proved.prove_missing()))
@@ -198,7 +192,7 @@ def test_proof_is_reused_until_its_step_its_invariants_or_the_premises_change() 
         (replace(found, seconds=0.0, is_cached=True) for found in proof), key=str
     )
 
-    weaker = make_prover([ROW], tables=lambda: {**TABLES, **change_row(given=(lrm_table.LOCK_AVAILABLE,))})
+    weaker = make_prover([ROW], tables=lambda: change_row(ROW, given=(lrm_table.LOCK_AVAILABLE,)))
     same = {action.identity for action in model.actions}
     changed = {number for number, step in enumerate(weaker.steps) if step and step.identity not in same}
     assert {number for number, _ in find_missing(weaker)} == changed != set()

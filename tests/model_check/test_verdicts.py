@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -23,13 +21,9 @@ from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Verdict
+from tests.model_check.changed_tables import change_row
 
 SERVICE = TABLES["service"]
-
-
-def change_row(row_id: str, **changes: Any) -> Mapping[str, Table]:
-    table = TABLES[row_id.partition(".")[0]]
-    return {**TABLES, table.name: table.replace_rows({row_id: replace(table.by_id[row_id], **changes)})}
 
 
 def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:

@@ -1,0 +1,13 @@
+"""All of hacore's tables, with one row changed."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.table import Table
+
+
+def change_row(row_id: str, **changes: Any) -> Mapping[str, Table]:
+    table = TABLES[row_id.partition(".")[0]]
+    return {**TABLES, table.name: table.replace_rows({row_id: replace(table.by_id[row_id], **changes)})}
