@@ -61,7 +61,7 @@ class State:
 
     def bind_each(self, param: Expr, binding: Binding) -> Iterator[Binding]:
         """Yield the binding with each value of a further parameter."""
-        for element in self.domains[param.type.domain.name]:  # type: ignore[union-attr]
+        for element in self.domains[param.type.domain.name]:  # type: ignore[union-attr] # parameters are references
             yield {**binding, param.args[0]: element}
 
     def find_changes(self, action: Action, binding: Binding) -> Values:

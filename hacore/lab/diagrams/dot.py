@@ -321,7 +321,7 @@ def _group_edges(rows: Iterable[Row], shown_names: Mapping[str, str] | None = No
 
 
 def _is_crowded(edges: Edges) -> bool:
-    """Whether a picture would be too wide with its rows beside its edges."""
+    """Whether a diagram would be too wide with its rows as edge labels."""
     return not _is_fan(edges) and sum(source != target for source, target in edges) > MAX_LABELLED_EDGES
 
 
@@ -365,7 +365,7 @@ def _add_start(graph: graphviz.Digraph, initial: str) -> None:
 
 
 def _add_node(graph: graphviz.Digraph, state: State, note: str, rows: str = "", **more: str) -> None:
-    """A state's box. ``rows`` has at least the rows that lead back to it: beside a loop, edges would cross them."""
+    """A state's box. ``rows`` has at least the rows that lead back to it: next to a loop, edges would cross them."""
     notes = [escape(line) for line in textwrap.wrap(state.sentence, NODE_WIDTH)]
     notes += [f"<i>{escape(line)}</i>" for line in textwrap.wrap(note, NODE_WIDTH)]
     grey = [f'<font point-size="9" color="{GREY}">{line}</font>' for line in notes]
