@@ -19,7 +19,7 @@ from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_sc
 
 QUICK_SCENARIOS = {
     *("failed-node", "disarm-freeze", "disarm-ignore", "policy-migrate-reboot", "relocate-limit-reached"),
-    *("takeover-during-fencing", "positive-affinity", "store-unavailable"),
+    *("takeover-during-fencing", "positive-affinity", "store-unavailable", "inconsistent-records"),
 }
 COVERED_TABLES = ("service", "node", "disarm", "crm", "lrm", "worker")
 

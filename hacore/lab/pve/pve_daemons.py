@@ -300,7 +300,10 @@ class PveLrm(Lrm):
 
     @performs(substitution.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:
-        self.jobs.chosen_job = self.jobs.backlog.waiting[0]
+        job = self.jobs.backlog.waiting[0]
+        # Unlike hacore, it also refuses the live move of a service that is configured on another node.
+        is_here = job.here and self.duties.resource_or_default(job.sid).node == self.node
+        self.jobs.chosen_job = replace(job, here=is_here)
 
 
 class PveMux(WatchdogMux):
