@@ -441,8 +441,8 @@ OperatorDecisions(r) == UNION {
   Row(r, {"request_stop"}, r.answer = "success", {NewRecord("stopped", r.home)}),
   \* service.stopped.start, then service.request_start.start
   Row(r, {"stopped"}, IsCommanded, {NewRecord("started", r.home)}),
-  \* service.stopped.configured_elsewhere
-  Row(r, {"stopped"}, IsCommanded, {NewRecord("stopped", n) : n \in Node \ {r.home}})}
+  \* service.stopped.configured_elsewhere. Configurations are not modelled, so any node may follow.
+  Row(r, {"stopped"}, IsCommanded, {NewRecord("stopped", n) : n \in Node})}
 
 ------------------------------------------------------------------------------
 (* Updates (Updated). An LRM requests its release: permission to exit while its         *)
@@ -663,6 +663,17 @@ Resume(n) ==  \* lrm.wait.resume, then lrm.wait.resumed or lrm.wait.not_resumed;
 
 ArrivedRecord(m) == NewRecord("new", m)  \* Only the LRM of m can confirm that it guards the service.
 
+(* The target may still have a worker from the time when the service was stopped there. *)
+(* That worker had nothing to do, but now stops the service: an outage, and no risk.    *)
+
+ArriveAtLateStop(n) ==  \* worker.begin.move, and worker.begin.stop on the target
+  /\ node[n].phase \notin WaitingPhases
+  /\ \E job \in node[n].jobs : \E m \in job.target :
+       /\ IsOn(m) /\ node[m].phase \notin WaitingPhases /\ ~HasWorker(m, job.service)
+       /\ runs' = [runs EXCEPT ![job.service] = (@ \ {n}) \cup {m}]
+       /\ node' = [node EXCEPT ![n].jobs = @ \ {job}, ![m].jobs = @ \cup {Job(job.service, "stop", {})}]
+  /\ UNCHANGED <<store, plan, stable>>
+
 MoveDecisions(r) == UNION {
   \* service.started.migrate, service.started.move_live, service.stopped.migrate
   Row(r, {"started", "stopped"}, "migrate" \in Features /\ FaultsAllowed,
@@ -723,6 +734,7 @@ Happens(n) ==  \* what else may happen to a node and its lock
   \/ RenewalArrives(n) \/ \E c \in Crm : Agree(c, n) \/ ReportExpiry(c, n)
   \/ WriteArrives(n)
   \/ LrmDies(n) \/ OrphanWorks(n)
+  \/ ArriveAtLateStop(n)
   \/ VerifyOff(n)
 
 Next ==
