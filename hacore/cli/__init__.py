@@ -1,83 +1,96 @@
 """The ``hacore`` command and its subcommands.
 
-The module of a subcommand is imported when the subcommand is used or listed, so that `hacore` starts fast.
+The module of a subcommand is imported only when the subcommand is used, so that `hacore` starts fast.
 """
 
 from __future__ import annotations
 
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
 
 from hacore import __version__
-from hacore.cli.suggestions import find_equivalent, suggest_command, suggest_usage
 from hacore.errors import ArgumentError, HacoreError, UpdateIncompleteError
+
+
+class LazyCommand(NamedTuple):
+    """A command whose module need not be imported to list it."""
+
+    location: str
+    """In this package, as ``module:name``."""
+    summary: str = ""
+    """Its line in `hacore --help`, which must equal its ``short_help``."""
+
 
 SECTIONS = {
     "Services": {
-        "add": "service_commands:add",
-        "set": "service_commands:change",
-        "migrate": "service_commands:migrate",
-        "relocate": "service_commands:relocate",
-        "start": "service_commands:start",
-        "restart": "service_commands:restart",
-        "stop": "service_commands:stop",
-        "remove": "service_commands:remove",
-        "logs": "service_commands:logs",
-        "config": "service_commands:config",
-        "rules": "configuration_commands:rules",
-        "replica": "node_commands:replica",
-        "export": "configuration_commands:export",
-        "apply": "configuration_commands:apply",
+        "add": LazyCommand("service_commands:add", "Put a service under management."),
+        "set": LazyCommand("service_commands:change", "Change a service's configuration or requested state."),
+        "migrate": LazyCommand("service_commands:migrate", "Move a service to another node, live if possible."),
+        "relocate": LazyCommand("service_commands:relocate", "Stop a service and start it on another node."),
+        "start": LazyCommand("service_commands:start", "Start a stopped service."),
+        "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
+        "stop": LazyCommand("service_commands:stop", "Stop a service within a given time."),
+        "remove": LazyCommand("service_commands:remove", "Take a service out of management."),
+        "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
+        "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
+        "rules": LazyCommand("configuration_commands:rules", "Show or change rules for placement and start order."),
+        "replica": LazyCommand("node_commands:replica", "Continue with an outdated replica of replicated data."),
+        "export": LazyCommand("configuration_commands:export", "Print the configuration as a file."),
+        "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
     },
     "Cluster": {
-        "status": "status_commands:status",
-        "web": "status_commands:web",
-        "why": "history_commands:why",
-        "history": "history_commands:history",
-        "plan": "plan_commands:plan",
-        "settings": "cluster_commands:settings",
-        "timing": "cluster_commands:timing",
-        "fencing": "cluster_commands:fencing",
-        "disarm": "cluster_commands:disarm",
-        "arm": "cluster_commands:arm",
-        "shutdown": "cluster_commands:shutdown",
-        "metrics": "status_commands:metrics",
-        "notify": "node_commands:notify",
-        "document": "configuration_commands:document",
+        "status": LazyCommand("status_commands:status", "Show master, nodes, services and warnings."),
+        "web": LazyCommand("status_commands:web", "Serve a live status page."),
+        "why": LazyCommand("history_commands:why", "Explain why a node was fenced or a service moved."),
+        "history": LazyCommand("history_commands:history", "List decisions, and who changed what."),
+        "plan": LazyCommand("plan_commands:plan", "Preview the effect of a change or failure (dry run)."),
+        "settings": LazyCommand("cluster_commands:settings", "Show or change the cluster's settings."),
+        "timing": LazyCommand("cluster_commands:timing", "Show timeouts and how long a failover takes."),
+        "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices; fence a node."),
+        "disarm": LazyCommand("cluster_commands:disarm", "Release all watchdogs, for work on the network."),
+        "arm": LazyCommand("cluster_commands:arm", "Arm the cluster again after a disarm."),
+        "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
+        "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
+        "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
+        "document": LazyCommand(
+            "configuration_commands:document", "Show documents as they are, and repair invalid parts."
+        ),
     },
     "Nodes": {
-        "create": "setup_commands:create",
-        "join": "setup_commands:join",
-        "init": "setup_commands:init",
-        "member": "setup_commands:member",
-        "node-maintenance": "cluster_commands:node_maintenance",
-        "update": "setup_commands:update",
-        "watchdog": "setup_commands:watchdog",
-        "doctor": "status_commands:doctor",
+        "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
+        "join": LazyCommand("setup_commands:join", "Make this machine a node or a witness of a cluster."),
+        "init": LazyCommand("setup_commands:init", "Write hacore.toml; make or renew certificates."),
+        "member": LazyCommand("setup_commands:member", "Add nodes to the cluster, or remove them."),
+        "node-maintenance": LazyCommand(
+            "cluster_commands:node_maintenance", "Drain a node for maintenance, and return it to service."
+        ),
+        "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
+        "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
+        "doctor": LazyCommand("status_commands:doctor", "Check whether this machine is ready to be a node."),
     },
     "Try, test and verify": {
-        "local": "local_commands:local",
-        "sim": "sim_commands:sim",
-        "trace": "sim_commands:trace",
-        "protocol": "protocol_commands:protocol",
+        "local": LazyCommand("local_commands:local", "Run a demo or a whole cluster on this machine."),
+        "sim": LazyCommand("sim_commands:sim", "Simulate clusters: scenarios and random faults."),
+        "trace": LazyCommand("sim_commands:trace", "Verify recorded traces against the protocol."),
+        "protocol": LazyCommand("protocol_commands:protocol", "Draw, model-check and prove the protocol's tables."),
     },
 }
-"""The commands as `hacore --help` lists them, each with its location in this package, as ``module:name``."""
+"""The commands as `hacore --help` lists them."""
 
 HIDDEN = {
-    "completion": "completion:completion",
-    "node": "node_commands:node",
-    "relay": "node_commands:relay",
-    "tables": "protocol_commands:tables",
+    "completion": LazyCommand("completion:completion"),
+    "node": LazyCommand("node_commands:node"),
+    "relay": LazyCommand("node_commands:relay"),
+    "tables": LazyCommand("protocol_commands:tables"),
 }
 """Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node` and
 `relay`. `hacore protocol --help` names `tables`."""
 
-COMMANDS = {name: place for section in (*SECTIONS.values(), HIDDEN) for name, place in section.items()}
+COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, command in section.items()}
 
 LOCAL_DIRECTORY = Path("hacore-cluster")
 
@@ -111,7 +124,7 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        module, _, name = COMMANDS[cmd_name].partition(":")
+        module, _, name = COMMANDS[cmd_name].location.partition(":")
         command = getattr(import_module(f"hacore.cli.{module}"), name)
         assert isinstance(command, click.Command)
         return command
@@ -121,6 +134,8 @@ class LazyGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         ctx.meta["words"] = args
         if args[0] not in COMMANDS and not ctx.resilient_parsing:
+            from hacore.cli.suggestions import suggest_command
+
             ctx.fail(f"No such command '{args[0]}'; {suggest_command(ctx, args)}")
         return super().resolve_command(ctx, args)
 
@@ -130,18 +145,17 @@ class LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section, without blank lines, so that they fit on one screen."""
-        for title, names in SECTIONS.items():
-            commands = {name: self.get_command(ctx, name) for name in names}
+        for title, commands in SECTIONS.items():
             formatter.write_heading(title)
             with formatter.indentation():
-                formatter.write_dl(
-                    [(name, command.get_short_help_str(80)) for name, command in commands.items() if command]
-                )
+                formatter.write_dl([(name, command.summary) for name, command in commands.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
         except (click.UsageError, ArgumentError) as error:
+            from hacore.cli.suggestions import suggest_usage
+
             problem = error if isinstance(error, click.UsageError) else _to_usage_error(error, ctx.meta.get("command"))
             if isinstance(problem, click.BadOptionUsage) and problem.option_name == "--wait":
                 raise click.UsageError("--wait requires a number of seconds, such as --wait 60") from None
@@ -153,6 +167,8 @@ class LazyGroup(click.Group):
         except UpdateIncompleteError as error:
             raise UpdateCliError(str(error)) from None
         except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
+            from hacore.cli.suggestions import find_equivalent
+
             text = error.format_message() if isinstance(error, click.ClickException) else str(error)
             if isinstance(error, OSError):
                 if error.filename is None or isinstance(error, BrokenPipeError):

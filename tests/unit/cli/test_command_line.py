@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import COMMANDS, main
+from hacore.cli import COMMANDS, HIDDEN, main
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -58,14 +58,24 @@ def test_unknown_command_suggests_a_replacement(typed: str, suggested: str) -> N
     assert f"No such command '{typed}'; run `hacore {suggested}`" in result.stderr
 
 
-def test_modules_are_imported_on_demand() -> None:
-    code = "import sys, hacore.cli; print(*({'msgspec', 'sqlite3', 'transitions'} & sys.modules.keys()))"
-    listing = code.replace(
-        "hacore.cli;",
-        "hacore.cli; from click.testing import CliRunner; CliRunner().invoke(hacore.cli.main, ['--help']);",
-    ).replace("'msgspec', ", "")
-    for program in (code, listing):
-        assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).strip() == ""
+@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - HIDDEN.keys()))
+def test_listed_summary_is_that_of_the_command(name: str) -> None:
+    command = main.get_command(click.Context(main), name)
+    assert command is not None
+    assert COMMANDS[name].summary == command.get_short_help_str(80)
+
+
+def list_imports(*words: str) -> set[str]:
+    """Return the modules that a new process has imported after this command, which must succeed."""
+    code = "import sys, hacore.cli; hacore.cli.main(standalone_mode=False); print(*sys.modules)"
+    output = subprocess.check_output([sys.executable, "-c", code, *words], cwd=ROOT, text=True)
+    return set(output.splitlines()[-1].split())
+
+
+def test_list_of_commands_imports_none_of_them() -> None:
+    imported = list_imports("--help")
+    assert not imported & {"msgspec", "sqlite3", "transitions"}
+    assert {name for name in imported if name.startswith("hacore.")} == {"hacore.cli", "hacore.errors"}
 
 
 def test_version() -> None:
