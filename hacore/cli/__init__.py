@@ -5,7 +5,6 @@ The module of a subcommand is imported only when the subcommand is used, so that
 
 from __future__ import annotations
 
-from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,6 +13,7 @@ from click.core import ParameterSource
 
 from hacore import __version__
 from hacore.errors import ArgumentError, HacoreError, UpdateIncompleteError
+from hacore.runtime.programs import import_without_gc
 
 
 class LazyCommand(NamedTuple):
@@ -125,7 +125,7 @@ class LazyGroup(click.Group):
         if cmd_name not in COMMANDS:
             return None
         module, _, name = COMMANDS[cmd_name].location.partition(":")
-        command = getattr(import_module(f"hacore.cli.{module}"), name)
+        command = getattr(import_without_gc(f"hacore.cli.{module}"), name)
         assert isinstance(command, click.Command)
         return command
 

@@ -1,5 +1,6 @@
 """The command line as a whole: help texts, exit codes, errors, concurrent commands."""
 
+import gc
 import subprocess
 import sys
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.cli import COMMANDS, HIDDEN, main
+from hacore.runtime.programs import import_without_gc
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -75,7 +77,14 @@ def list_imports(*words: str) -> set[str]:
 def test_list_of_commands_imports_none_of_them() -> None:
     imported = list_imports("--help")
     assert not imported & {"msgspec", "sqlite3", "transitions"}
-    assert {name for name in imported if name.startswith("hacore.")} == {"hacore.cli", "hacore.errors"}
+    own = {name for name in imported if name.startswith("hacore.")}
+    assert own == {"hacore.cli", "hacore.errors", "hacore.runtime", "hacore.runtime.programs"}
+
+
+def test_garbage_is_collected_again_after_an_import() -> None:
+    with pytest.raises(ModuleNotFoundError):
+        import_without_gc("hacore.missing")
+    assert gc.isenabled()
 
 
 def test_version() -> None:
