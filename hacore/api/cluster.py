@@ -13,11 +13,10 @@ from typing import TYPE_CHECKING, Self
 
 from hacore.api import configuration, control, edits, members, node_queries, repairs
 from hacore.api.arguments import check_arguments, convert_argument, require_member
-from hacore.api.configuration import revise
+from hacore.api.configuration import RequestedState, revise
 from hacore.api.control import plan_command
 from hacore.api.redundancy import NO_QUORUM
 from hacore.api.repairs import Documents
-from hacore.api.service_config import RequestedState
 from hacore.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, open_as_operator, read
 from hacore.documents.rules import Rule, parse_rules

@@ -12,6 +12,8 @@ The daemons do not depend on these checks: see :mod:`hacore.manager.admission`.
 
 from __future__ import annotations
 
+import json
+import re
 import unicodedata
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -19,18 +21,18 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain, combinations
 from pathlib import Path
-from typing import Literal, NamedTuple, Self, TypeAlias
+from typing import Any, Literal, NamedTuple, Self, TypeAlias
 
 import msgspec
 from msgspec.structs import asdict, replace
 
-from hacore.api.arguments import get_configured, refuse_group_member, require_member
+from hacore.api.arguments import convert_argument, get_configured, refuse_group_member, require_member
 from hacore.api.cluster_file import Difference, find_differences, format_key, to_tables
 from hacore.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
-from hacore.api.service_config import changed_start_settings
 from hacore.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
+from hacore.documents.checks import KINDS, validate_checks
 from hacore.documents.node_reports import describe_doubtful_start, sizes_of
 from hacore.documents.redaction import find_masks, mask_secrets, refuse_masks
 from hacore.documents.rules import (
@@ -48,6 +50,7 @@ from hacore.documents.schema import (
     MEMBERS,
     RESOURCES,
     RULES,
+    SERVICE_SETTINGS,
     SETTINGS,
     STATUS,
     FenceDevice,
@@ -62,7 +65,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fence_agents import AgentMetadata, identify_target
 from hacore.drivers.services.local_host import open_service
-from hacore.errors import InvalidInputError, RefusedError
+from hacore.errors import ArgumentError, InvalidInputError, RefusedError
 from hacore.explain.conditions import Condition, WarningCode
 from hacore.explain.findings import refuse_failures
 from hacore.linux.clock import now_s
@@ -193,6 +196,106 @@ def read_valid(cluster: StoreConnection) -> Snapshot:
         if part.key in READ_KEYS:
             raise RefusedError(f"{part}; `hacore status` shows how to repair that")
     return leave_out_invalid(seen)
+
+
+# ---------------------------------------------------------------------------------------- the options of a service
+
+RequestedState: TypeAlias = Literal["started", "stopped", "disabled", "ignored"]
+ServiceOptions: TypeAlias = Mapping[str, Any]
+"""The keyword arguments of ``add`` and ``change``: see docs/api.md."""
+
+_TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
+"""The settings of types that have an option of their own."""
+_OPTION_NAMES = (*SERVICE_SETTINGS, *_TYPE_SETTINGS, "settings", "secrets", "health", "member_health")
+
+
+def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
+    """Return the resource, changed by the options. Raises ArgumentError."""
+    # Other fields of a resource, such as its node and its versions, must change only after their own checks.
+    if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
+        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
+    refuse_masks(options.get("settings"))
+    config = dict(resource.config)
+    for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
+        _set_path(config, key.split("."), value)
+    for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
+        if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
+            raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
+        _set_path(config, key.split("."), {"file": path})
+    config |= {key: value for key, value in options.items() if key in _TYPE_SETTINGS}
+    try:
+        # As the nodes will read them: a tuple becomes a list.
+        changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
+        if "if_isolated" in options:
+            changed["reset_if_fenced"] = False  # it would outrank the new value
+        return msgspec.convert({**dump(resource), **options, **changed}, Resource)
+    except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
+        raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:
+    """Return the fields with health checks. The check of a former member is removed with the member."""
+
+    def change(old: JSON, new: Mapping[str, JSON]) -> dict[str, JSON]:
+        refuse_masks(new)
+        replaced = KINDS if any(kind in new for kind in KINDS) else ()
+        kept = old.items() if new and isinstance(old, dict) else ()
+        return {**{key: value for key, value in kept if key not in replaced}, **new}
+
+    health, members = resource.health, resource.member_health
+    if "health" in options:
+        health = change(health, convert_argument("health", options["health"], dict[str, JSON]))
+    if "members" in options:
+        names = {str(member).partition(":")[2] for member in options["members"]}
+        members = {name: check for name, check in members.items() if name in names}
+    changes = convert_argument("member_health", options.get("member_health", {}), dict[str, dict[str, JSON]])
+    members = members | {name: change(members.get(name), new) for name, new in changes.items()}
+    return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
+
+
+def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: bool = False) -> Resource:
+    """Apply the options. Raises InvalidInputError unless the type of the service accepts what is new or changed."""
+    from hacore.drivers.services import ServiceError, validate
+
+    new = apply_options(resource, options)
+    if is_new or new.config != resource.config:
+        try:
+            validate(sid, new.config)
+        except ServiceError as problem:
+            raise InvalidInputError(str(problem)) from None
+    if is_new or (new.health, new.member_health) != (resource.health, resource.member_health):
+        validate_checks(sid, new)
+    return new
+
+
+def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:
+    """Set the value at the path, or delete it if the value is None. Dictionaries on the way are copied, not changed."""
+    key, *deeper = path
+    if deeper:
+        inner = config.get(key, {})
+        if not isinstance(inner, dict):
+            raise ArgumentError(f"'{key}' is not a group of settings, but {inner!r}")
+        config[key] = dict(inner)
+        _set_path(config[key], deeper, value)
+    elif value is None:
+        config.pop(key, None)
+    else:
+        config[key] = value
+
+
+def changed_start_settings(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> tuple[str, ...]:
+    """Return the names of the settings that differ and take effect only when the service starts."""
+    from hacore.drivers.services import split_config
+
+    before, after = split_config(old)[0], split_config(new)[0]
+    return tuple(sorted(key for key in {*before, *after} if before.get(key) != after.get(key)))
+
+
+def count_change(resource: Resource, *, restart: bool) -> Resource:
+    """Return the resource with a new version, so that a service that runs with an older one is recognized."""
+    version = resource.version + 1
+    restart_version = version if restart else resource.restart_version
+    return msgspec.structs.replace(resource, version=version, restart_version=restart_version)
 
 
 # --------------------------------------------------------------------------------------------------------- writing

@@ -30,7 +30,12 @@ from hacore.api.cluster_file import (
 from hacore.api.configuration import (
     Configuration,
     Revision,
+    ServiceOptions,
+    apply_options,
+    changed_start_settings,
     check_rules_are_followed,
+    configure,
+    count_change,
     list_newly_managed,
     read_valid,
     restore_configuration,
@@ -38,7 +43,6 @@ from hacore.api.configuration import (
 )
 from hacore.api.control import Operation, follow, queue_command
 from hacore.api.node_queries import get_levels
-from hacore.api.service_config import ServiceOptions, apply_options, changed_start_settings, configure, count_change
 from hacore.api.store_access import StoreConnection, describe_service, read
 from hacore.config.machine import load_config
 from hacore.documents.node_reports import CONTAINMENT_REPORT, collect_reports, reports_on_new_service

@@ -12,9 +12,9 @@ from typing import IO, Any
 import click
 
 from hacore.api.cluster import Planner
+from hacore.api.configuration import RequestedState
 from hacore.api.edits import Applied
 from hacore.api.redundancy import Redundancy, check_redundancy
-from hacore.api.service_config import RequestedState
 from hacore.api.store_access import read_unchecked
 from hacore.cli.api_calls import open_cluster, report
 from hacore.cli.completion import node_argument, service_argument
