@@ -11,7 +11,6 @@ from typing import Literal
 from hacore.api import goals
 from hacore.api.arguments import check_arguments, get_managed, require_member
 from hacore.api.goals import Goal, Progress, command_progress
-from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.documents.validation import leave_out_invalid
@@ -196,6 +195,8 @@ def _warn_of_other_node(expected: Plan, sid: str, node: str) -> Iterator[Conditi
 
 def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
     """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+    from hacore.api.status_reader import find_quorum_warnings
+
     seen = read(cluster.store)
     warnings = find_quorum_warnings(cluster.store, seen, node)
 

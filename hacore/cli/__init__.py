@@ -29,8 +29,8 @@ SECTIONS = {
     "Services": {
         "add": LazyCommand("service_commands:add", "Put a service under management."),
         "set": LazyCommand("service_commands:change", "Change a service's configuration or requested state."),
-        "migrate": LazyCommand("service_commands:migrate", "Move a service to another node, live if possible."),
-        "relocate": LazyCommand("service_commands:relocate", "Stop a service and start it on another node."),
+        "migrate": LazyCommand("control_commands:migrate", "Move a service to another node, live if possible."),
+        "relocate": LazyCommand("control_commands:relocate", "Stop a service and start it on another node."),
         "start": LazyCommand("service_commands:start", "Start a stopped service."),
         "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
         "stop": LazyCommand("service_commands:stop", "Stop a service within a given time."),
@@ -51,8 +51,8 @@ SECTIONS = {
         "settings": LazyCommand("cluster_commands:settings", "Show or change the cluster's settings."),
         "timing": LazyCommand("cluster_commands:timing", "Show timeouts and how long a failover takes."),
         "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices; fence a node."),
-        "disarm": LazyCommand("cluster_commands:disarm", "Release all watchdogs, for work on the network."),
-        "arm": LazyCommand("cluster_commands:arm", "Arm the cluster again after a disarm."),
+        "disarm": LazyCommand("control_commands:disarm", "Release all watchdogs, for work on the network."),
+        "arm": LazyCommand("control_commands:arm", "Arm the cluster again after a disarm."),
         "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
         "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
         "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
@@ -66,7 +66,7 @@ SECTIONS = {
         "init": LazyCommand("setup_commands:init", "Write hacore.toml; make or renew certificates."),
         "member": LazyCommand("setup_commands:member", "Add nodes to the cluster, or remove them."),
         "node-maintenance": LazyCommand(
-            "cluster_commands:node_maintenance", "Drain a node for maintenance, and return it to service."
+            "control_commands:node_maintenance", "Drain a node for maintenance, and return it to service."
         ),
         "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
         "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import TYPE_CHECKING
 
 import click
 
-from hacore.api.cluster import Cluster
 from hacore.api.control import Operation
+from hacore.api.store_access import StoreConnection, connect_store
+
+if TYPE_CHECKING:
+    from hacore.api.cluster import Cluster
 
 wait_option = click.option(
     "--wait",
@@ -18,11 +22,19 @@ wait_option = click.option(
 )
 
 
-def open_cluster() -> Cluster:
-    """Open the cluster of -C until the current command ends. Progress is printed on stderr."""
+def open_connection() -> StoreConnection:
+    """Open the store of -C until the current command ends. Progress is printed on stderr."""
     ctx = click.get_current_context()
     ctx.meta["command"] = ctx  # for usage errors that the API finds
-    return ctx.with_resource(Cluster.open(ctx.obj, on_progress=partial(click.echo, err=True)))
+    return StoreConnection(ctx.obj, ctx.with_resource(connect_store(ctx.obj)), partial(click.echo, err=True))
+
+
+def open_cluster() -> Cluster:
+    """Do the same as :func:`open_connection`, with the whole API."""
+    from hacore.api.cluster import Cluster
+
+    connection = open_connection()
+    return Cluster(connection.directory, connection.store, connection.on_progress)
 
 
 def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:

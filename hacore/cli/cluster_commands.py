@@ -1,4 +1,4 @@
-"""The commands that act on the whole cluster, such as ``settings``, ``disarm``, ``shutdown`` and ``fencing``."""
+"""The commands that act on the whole cluster, such as ``settings``, ``shutdown`` and ``fencing``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import textwrap
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec.structs import asdict
@@ -15,7 +15,6 @@ from hacore.api.cluster_file import SETTING_TYPES
 from hacore.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_agents
 from hacore.api.store_access import has_cluster
 from hacore.cli.api_calls import open_cluster, report, wait_option
-from hacore.cli.completion import node_argument
 from hacore.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import field_docs, format_columns, format_value, print_answer, print_json
 from hacore.cli.plan_commands import report_change
@@ -51,78 +50,6 @@ Examples:
   hacore settings set rebalance_on_start=true shutdown_policy=
   hacore settings set timing.hardware_s=10 timing.missed_rounds=2 --wait 300
 """
-
-
-@click.group("node-maintenance", short_help="Drain a node for maintenance, and return it to service.")
-def node_maintenance() -> None:
-    """Drain a node for maintenance: its services move to other nodes, and return afterwards."""
-
-
-@node_maintenance.command()
-@node_argument
-@wait_option
-def enable(node: str, wait_s: float | None) -> None:
-    """Move all services away from NODE and place none on it.
-
-    With --wait, the command returns when no service is active on NODE, which can then be powered off. NODE stays in
-    maintenance across restarts until you disable it. Only an online node can enter maintenance.
-
-    NODE may remain the master. That is harmless: when it shuts down, another node takes over, and services keep
-    running.
-
-    \b
-    Example:
-      hacore node-maintenance enable node2 --wait 120
-    """
-    report(open_cluster().enable_maintenance(node), wait_s)
-
-
-@node_maintenance.command()
-@node_argument
-@wait_option
-def disable(node: str, wait_s: float | None) -> None:
-    """Return NODE to service; services that were moved away move back.
-
-    \b
-    Example:
-      hacore node-maintenance disable node2
-    """
-    report(open_cluster().disable_maintenance(node), wait_s)
-
-
-@click.command(short_help="Release all watchdogs, for work on the network.")
-@click.option(
-    "--mode",
-    type=click.Choice(["freeze", "ignore"]),
-    default="freeze",
-    show_default=True,
-    help="freeze: services stay on their nodes. ignore: you may move them by hand.",
-)
-@wait_option
-def disarm(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
-    """Release all watchdogs of the cluster, so that work on the network does not reset any node.
-
-    Running services keep running, but no service is started, stopped, moved or recovered until `hacore arm`. Moves and
-    recoveries in progress are completed first. Do not touch the network until the status is `disarmed`; --wait waits
-    for that.
-
-    \b
-    Example:
-      hacore disarm --wait 60 && echo "You can work on the network now."
-    """
-    report(open_cluster().disarm(mode), wait_s)
-
-
-@click.command(short_help="Arm the cluster again after a disarm.")
-@wait_option
-def arm(wait_s: float | None) -> None:
-    """Arm the cluster again: all nodes take their locks and watchdogs, and services are managed as before.
-
-    \b
-    Example:
-      hacore arm --wait 30
-    """
-    report(open_cluster().arm(), wait_s)
 
 
 @click.group(invoke_without_command=True, short_help="Show or change the cluster's settings.")

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 import click
-from click.shell_completion import get_completion_class
 
 from hacore.api.store_access import connect_store, read
 from hacore.documents.schema import members_of, resources_of
@@ -43,6 +42,8 @@ def completion(ctx: click.Context, shell: str) -> None:
       eval "$(hacore completion zsh)"      in ~/.zshrc, after compinit
       hacore completion fish | source      in ~/.config/fish/config.fish
     """
+    from click.shell_completion import get_completion_class
+
     if shell == "bash":
         click.echo(BASH_SCRIPT.strip())
         return

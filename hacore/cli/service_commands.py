@@ -1,4 +1,4 @@
-"""The commands that add, change, move and remove services, and show their configuration and output."""
+"""The commands that add, change, stop and remove services, and show their configuration and output."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import msgspec
 from msgspec import to_builtins
 
 from hacore.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
-from hacore.cli.api_calls import open_cluster, report, wait_option
-from hacore.cli.completion import complete_node, complete_service, node_argument, service_argument
+from hacore.cli.api_calls import open_cluster, wait_option
+from hacore.cli.completion import complete_node, complete_service, service_argument
 from hacore.cli.options import check_options, dry_run_option, json_option, restart_option
 from hacore.cli.output import format_columns, format_value, print_json
 from hacore.cli.plan_commands import report_change
@@ -305,45 +305,6 @@ def config(only: str, as_json: bool) -> None:
         click.echo("\n".join(format_columns(rows)))
     if not resources:
         click.echo("no services are configured; see `hacore add --help`")
-
-
-@click.command(short_help="Move a service to another node, live if possible.")
-@service_argument
-@click.argument("node", required=False, shell_complete=complete_node)
-@click.option("--cancel", is_flag=True, help="Abort the service's live move, so that it stays on its node.")
-@wait_option
-def migrate(sid: str, node: str | None, cancel: bool, wait_s: float | None) -> None:
-    """Move a service to NODE without stopping it, if its type supports live migration.
-
-    Services of other types (such as proc) are stopped and then started on NODE, as with `hacore relocate`. If the move
-    fails, the service stays on its node. The command is queued; the master refuses it if NODE is not online.
-
-    \b
-    Examples:
-      hacore migrate proc:web node2 --wait 30
-      hacore migrate libvirt:web --cancel
-    """
-    if cancel == (node is not None):
-        raise click.UsageError("give either NODE or --cancel")
-    cluster = open_cluster()
-    report(cluster.cancel_migration(sid) if node is None else cluster.migrate(sid, node), wait_s)
-
-
-@click.command(short_help="Stop a service and start it on another node.")
-@service_argument
-@node_argument
-@wait_option
-def relocate(sid: str, node: str, wait_s: float | None) -> None:
-    """Stop a service and start it on NODE.
-
-    A stopped service is assigned to NODE and stays stopped. The command is queued; the master refuses it if NODE is not
-    online.
-
-    \b
-    Example:
-      hacore relocate proc:web node2
-    """
-    report(open_cluster().relocate(sid, node), wait_s)
 
 
 @click.command(short_help="Start a stopped service.")

@@ -12,9 +12,9 @@ from pathlib import Path
 import click
 from msgspec import to_builtins
 
-from hacore.api.cluster import Cluster
 from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status_reader import ClusterStatus
+from hacore.api.status_reader import ClusterStatus, StatusReader
+from hacore.api.store_access import connect_store
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
@@ -69,12 +69,13 @@ PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested
 def status(directory: Path, *, watch: bool, as_json: bool) -> None:
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other")
-    with Cluster.open(directory) as cluster:
+    with connect_store(directory) as store:
+        reader = StatusReader(directory, store)
         if watch:
-            _watch(cluster)
+            _watch(directory, reader)
             return
         try:
-            current = cluster.status()
+            current = reader.read()
         except StoreError:
             peers = ask_peers(directory)
             if peers and as_json:
@@ -88,13 +89,13 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
         click.echo("\n".join(_format_status(current)))
 
 
-def _watch(cluster: Cluster) -> None:
+def _watch(directory: Path, reader: StatusReader) -> None:
     with suppress(KeyboardInterrupt):
         while True:
             try:
-                lines = _format_status(cluster.status())
+                lines = _format_status(reader.read())
             except StoreError as problem:  # the next attempt may succeed
-                lines = [*_format_outage(ask_peers(cluster.directory)), str(problem)]
+                lines = [*_format_outage(ask_peers(directory)), str(problem)]
             click.clear()
             click.echo("\n".join(lines))
             time.sleep(REFRESH_INTERVAL_S)

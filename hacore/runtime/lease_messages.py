@@ -20,7 +20,7 @@ from contextlib import closing, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
 
@@ -40,7 +40,9 @@ from hacore.protocol.requests import (
     SendAgreement,
     Snapshot,
 )
-from hacore.runtime.joining import NodeStore
+
+if TYPE_CHECKING:
+    from hacore.runtime.joining import NodeStore
 
 COPY_NAME = "peers.json"
 MONITOR_DIRECTORY = "monitor"

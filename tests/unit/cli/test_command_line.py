@@ -81,6 +81,12 @@ def test_list_of_commands_imports_none_of_them() -> None:
     assert own == {"hacore.cli", "hacore.errors", "hacore.runtime", "hacore.runtime.programs"}
 
 
+@pytest.mark.parametrize("command", ["status", "relocate proc:web node2", "node-maintenance enable node1"])
+def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: FakeCluster, command: str) -> None:
+    imported = list_imports("-C", str(populated_cluster.directory), *command.split())
+    assert not imported & {"hacore.api.cluster", "hacore.api.configuration", "hacore.runtime.joining", "transitions"}
+
+
 def test_garbage_is_collected_again_after_an_import() -> None:
     with pytest.raises(ModuleNotFoundError):
         import_without_gc("hacore.missing")
