@@ -152,7 +152,10 @@ def cancel_migration(cluster: StoreConnection, sid: str) -> Operation:
 
 
 def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
+    attempts: list[Snapshot] = []
+
     def make_command(snapshot: Snapshot) -> str:
+        attempts.append(snapshot)
         resource = get_managed(snapshot, sid)
         require_member(snapshot, node)
         record = status_of(snapshot).services.get(sid)
@@ -163,10 +166,11 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
         return f"{verb} {sid} {node}"
 
-    seen = read(cluster.store)
-    expected = plan_command(seen, make_command(seen))
+    operation = queue_command(cluster, make_command, goals.move_progress(sid, node))
+    # The plan only adds warnings, so the move need not wait for it.
+    expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
     warnings = (*_warn_of_other_node(expected, sid, node), *_warn_of_doubtful_starts(expected))
-    return replace(queue_command(cluster, make_command, goals.move_progress(sid, node)), warnings=warnings)
+    return replace(operation, warnings=warnings)
 
 
 def _warn_of_doubtful_starts(expected: Plan) -> tuple[Condition, ...]:
