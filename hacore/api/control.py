@@ -15,6 +15,7 @@ from hacore.api.store_access import StoreConnection, describe_service, read, upd
 from hacore.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.documents.validation import leave_out_invalid
 from hacore.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
+from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Condition, WarningCode
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.manager import commands
@@ -43,7 +44,7 @@ class Operation:
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""
-        return self._goal(read(self._cluster.store))
+        return self._goal(ClusterView(read(self._cluster.store), time_of_day_s()))
 
     def wait(self, timeout_s: float) -> None:
         """Return when the request has had its effect, even if the store has failed to answer meanwhile.
@@ -109,7 +110,7 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
         if isinstance(seen, Unavailable):
             progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
         else:
-            progress, since = goal(leave_out_invalid(seen)), seen.revision
+            progress, since = goal(ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
         if progress.text not in {shown, ""}:
             cluster.on_progress(progress.text)
         shown = progress.text

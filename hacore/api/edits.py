@@ -59,7 +59,6 @@ from hacore.documents.schema import (
     dump,
     members_of,
     resources_of,
-    started_version,
     status_of,
 )
 from hacore.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
@@ -108,9 +107,10 @@ class Applied(Operation):
     @property
     def restarts(self) -> tuple[str, ...]:
         """The running services that are restarted."""
-        snapshot, old, new = self._revision.snapshot, self._revision.old.services, self._revision.new.services
+        view = ClusterView(self._revision.snapshot, time_of_day_s())
+        old, new = self._revision.old.services, self._revision.new.services
         requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
-        return tuple(sid for sid in requested if _is_outdated(snapshot, sid, new[sid]))
+        return tuple(sid for sid in requested if _is_outdated(view, sid, new[sid]))
 
     @property
     def is_changed(self) -> bool:
@@ -204,10 +204,10 @@ def _merge_file(
         stored_names = [name for name in dump(old.settings) if name not in {"timing", "fencing"}]
         stored_names += [f"timing.{name}" for name in old.settings.timing]
         changes = dict.fromkeys(stored_names) | changes
-    services = dict(kept.services)
+    services, view = dict(kept.services), ClusterView(snapshot, time_of_day_s())
     for sid, wanted in file.services.items():
         resource = _merge_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
-        if restart and _is_outdated(snapshot, sid, resource):  # also by an earlier change
+        if restart and _is_outdated(view, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         services[sid] = resource
     new = Configuration(_merge_settings(directory, kept.settings, changes), services, kept.rules | file.rules)
@@ -249,12 +249,12 @@ def check_file(snapshot: Snapshot, file: ClusterFile, new: Configuration) -> Non
                     raise NotFoundError(f"there is no service {sid}")
 
 
-def _is_outdated(snapshot: Snapshot, sid: str, resource: Resource) -> bool:
+def _is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     """Whether the service should run, and runs with an older version than this one."""
-    record = status_of(snapshot).services.get(sid) if resource.state == "started" and resource.version else None
+    record = view.manager.services.get(sid) if resource.state == "started" and resource.version else None
     if record is None or not record.running or record.state not in RESTARTABLE_STATES:
         return False
-    return started_version(snapshot, sid, record.node) < resource.version
+    return view.get_started_version(sid) < resource.version
 
 
 def _warn_of_file(file: ClusterFile, revision: Revision) -> Iterator[Condition]:
@@ -269,28 +269,29 @@ def _warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Conditio
     """Return the conditions of these services that matter after the change."""
     old, new = revision.old.services, revision.new.services
     advice: dict[str, list[WarningCode]] = {sid: [] for sid in sids}
-    newly_managed = list_newly_managed(revision)
+    newly_managed, before = set(list_newly_managed(revision)), ClusterView(revision.snapshot, time_of_day_s())
     redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
     for sid, codes in advice.items():
         if new[sid].state == "started":
             codes.append(WarningCode.STOP_QUEUED)
-        if sid in newly_managed or (sid in redefined and _is_search_needed(revision.snapshot, sid, new[sid])):
+        if sid in newly_managed or (sid in redefined and _is_search_needed(before, sid, new[sid])):
             codes.append(WarningCode.NODES_UNCHECKED)
     return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice, redefined)
 
 
-def _is_search_needed(snapshot: Snapshot, sid: str, new: Resource) -> bool:
+def _is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:
     """Whether the master lets the other nodes search for this definition of a service that it manages already."""
-    if new.state == "ignored" or sid not in status_of(snapshot).services:
+    if new.state == "ignored" or sid not in view.manager.services:
         return False
-    in_effect = _get_admitted(snapshot, sid).config
+    in_effect = _get_admitted(view, sid).config
     if in_effect == new.config:
         return False
     return not describe_service(sid, in_effect).includes(describe_service(sid, new.config))
 
 
-def _get_admitted(snapshot: Snapshot, sid: str) -> Resource:
-    return apply_admitted(resources_of(snapshot), admitted_of(snapshot))[sid]
+def _get_admitted(view: ClusterView, sid: str) -> Resource:
+    entry = view.admitted.get(sid)
+    return apply_admitted({sid: view.resources[sid]}, {sid: entry} if entry else {})[sid]
 
 
 # ------------------------------------------------------------------------------------------------ adding a service
@@ -454,11 +455,12 @@ def change_service(
 
 def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
     """Whether the options ask for a definition for which the other nodes must search."""
-    stored, admitted = resources_of(snapshot)[sid], _get_admitted(snapshot, sid)
+    view = ClusterView(snapshot, time_of_day_s())
+    stored, admitted = view.resources[sid], _get_admitted(view, sid)
     new = apply_options(stored, options)
     # Another writer may have stored the same definition, which is still held back and may yet be undone.
     is_asked = new.config != stored.config or apply_options(admitted, options).config != admitted.config
-    return is_asked and _is_search_needed(snapshot, sid, new)
+    return is_asked and _is_search_needed(view, sid, new)
 
 
 def _copy_definition(source: Resource, target: Resource) -> Resource:
@@ -483,7 +485,8 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
         return old.with_service(sid, _copy_definition(previous, current))
 
     try:
-        follow(StoreConnection(cluster.directory, cluster.store), check_progress, ADMISSION_TIMEOUT_S)  # silently
+        silent = StoreConnection(cluster.directory, cluster.store)
+        follow(silent, lambda view: check_progress(view.snapshot), ADMISSION_TIMEOUT_S)
     finally:  # also after Ctrl-C
         outcome = check_progress(restore_configuration(cluster, undo))
     if outcome.done is None:

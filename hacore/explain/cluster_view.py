@@ -33,11 +33,13 @@ from hacore.documents.schema import (
     RESOURCES,
     SETTINGS,
     UNREADABLE,
+    Admitted,
     Command,
     LrmStatus,
     Resource,
     ServiceRecord,
     Status,
+    admitted_of,
     commands_of,
     lrm_key,
     lrm_of,
@@ -283,6 +285,11 @@ class ClusterView:
         return resources_of(self.snapshot)
 
     @cached_property
+    def admitted(self) -> Mapping[str, Admitted]:
+        """The definitions that the master has admitted."""
+        return admitted_of(self.snapshot)
+
+    @cached_property
     def rules(self) -> CompiledRules:
         return compile_rules(rules_of(self.snapshot), members_of(self.snapshot))
 
@@ -404,12 +411,12 @@ class ClusterView:
         snapshot, manager, services = self.snapshot, self.manager, {}
         returns, waits, held = find_delayed_returns(snapshot), describe_waits(snapshot), describe_held_starts(snapshot)
         checks, conflicts = read_checks(snapshot), self._explain_admissions()
-        exits = sum((Counter(self._lrms[node].exits) for node in manager.nodes), Counter[str]())
+        exits = sum((Counter(self.lrms[node].exits) for node in manager.nodes), Counter[str]())
         for sid in sorted({*self.resources, *manager.services}):
             resource = self.resources.get(sid)
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
             part_ids = resource.part_ids() if resource else ()
-            lrm = self._lrms[record.node]
+            lrm = self.lrms[record.node]
             current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
             outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
             if lrm.is_paused(sid):
@@ -463,7 +470,7 @@ class ClusterView:
     @cached_property
     def problems(self) -> dict[str, ProblemText]:
         """By service: why it cannot be started or monitored at present."""
-        lrms, problems = {node: self._lrms[node] for node in self.manager.nodes}, {}
+        lrms, problems = {node: self.lrms[node] for node in self.manager.nodes}, {}
         for sid, record in self.manager.services.items():
             if record.state == "new":
                 if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
@@ -480,7 +487,7 @@ class ClusterView:
 
     def _describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
-        lrm = self._lrms[record.node]
+        lrm = self.lrms[record.node]
         problem = lrm.problems.get(sid)
         if not (problem and problem.is_for_shutdown) or lrm.mode == "active":
             return None
@@ -490,11 +497,16 @@ class ClusterView:
         return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {record.node}`")
 
     @cached_property
-    def _lrms(self) -> dict[str, LrmStatus]:
+    def lrms(self) -> dict[str, LrmStatus]:
+        """The status of the LRM of each node that the master's document or a service names."""
         nodes = {*self.manager.nodes}
         nodes.update(resource.node for resource in self.resources.values())
         nodes.update(record.node for record in self.manager.services.values())
         return {node: lrm_of(self.snapshot, node) for node in nodes}
+
+    def get_started_version(self, sid: str) -> int:
+        """Return the version of its configuration with which a managed service was started on its node."""
+        return self.lrms[self.manager.services[sid].node].versions.get(sid, 0)
 
     def _explain_admissions(self) -> dict[str, str]:
         """Return why services or their changes are held back, and the conflicts between admitted services."""

@@ -4,6 +4,7 @@ import pytest
 
 from hacore.api.goals import Progress, move_progress, shutdown_progress, stop_progress
 from hacore.documents.schema import Resource, ServiceRecord
+from hacore.explain.cluster_view import ClusterView
 from hacore.manager.dry_run import with_documents
 from hacore.protocol.locks import Lock, agent_lock_key
 from hacore.protocol.requests import WHOLE, Health, Problem
@@ -16,7 +17,7 @@ def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
     text = f"proc:web: started on n1 (the move to n2 failed on {node}: no route)"
-    assert move_progress(WEB, "n2")(cluster.snapshot()) == Progress(text, done=False)
+    assert move_progress(WEB, "n2")(ClusterView(cluster.snapshot(), 0.0)) == Progress(text, done=False)
 
 
 def test_move_names_the_health_check_that_it_waits_for() -> None:
@@ -24,14 +25,16 @@ def test_move_names_the_health_check_that_it_waits_for() -> None:
     cluster.add_service(WEB, ServiceRecord("started", "n2", "1"))
     cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
     snapshot = with_documents(cluster.snapshot(), {agent_lock_key("n2"): Lock("n2").to_document()})
-    assert move_progress(WEB, "n2")(snapshot).text.endswith("has not passed its health check yet: refused")
+    assert move_progress(WEB, "n2")(ClusterView(snapshot, 0.0)).text.endswith(
+        "has not passed its health check yet: refused"
+    )
 
 
 def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
-    text = stop_progress(WEB, cluster.snapshot()).text
+    text = stop_progress(WEB, ClusterView(cluster.snapshot(), 0.0)).text
     assert "(it may still run)" in text
     assert text.endswith("on n1: no route")
 
@@ -40,9 +43,9 @@ def test_failed_stop_has_a_reason() -> None:
 def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> None:
     cluster, goal = ClusterState(), move_progress(WEB, "n2")
     cluster.add_service(WEB, ServiceRecord("fence", "n1", "1"))
-    assert goal(cluster.snapshot()).done is None
+    assert goal(ClusterView(cluster.snapshot(), 0.0)).done is None
     cluster.add_service(WEB, ServiceRecord("stopped", node, "2"))
-    progress = goal(cluster.snapshot())
+    progress = goal(ClusterView(cluster.snapshot(), 0.0))
     assert (progress.done, "repeat the command" in progress.text) == (done, not done)
 
 
@@ -60,6 +63,6 @@ def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> 
 def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecord, done: bool | None) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, record)
-    assert shutdown_progress(cluster.snapshot()).done is False, "it was cancelled"
+    assert shutdown_progress(ClusterView(cluster.snapshot(), 0.0)).done is False, "it was cancelled"
     cluster.status.shutdown = True
-    assert shutdown_progress(cluster.snapshot()).done is done
+    assert shutdown_progress(ClusterView(cluster.snapshot(), 0.0)).done is done

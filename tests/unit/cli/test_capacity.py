@@ -8,6 +8,7 @@ import pytest
 from hacore.api.goals import evacuation_progress
 from hacore.documents.node_reports import LOAD_REPORT
 from hacore.documents.schema import RULES
+from hacore.explain.cluster_view import ClusterView
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"
@@ -54,7 +55,7 @@ def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
         assert SHORTAGE in full.run("node-maintenance", "enable", "node1").output
         for _ in range(3):
             full.run_round({}, frozenset(NODES))
-    assert SHORTAGE in evacuation_progress("node1", full.snapshot()).text
+    assert SHORTAGE in evacuation_progress("node1", ClusterView(full.snapshot(), 0.0)).text
     assert SHORTAGE in list_warnings(full, "no_room")["proc:node1"]
 
 

@@ -7,6 +7,7 @@ import pytest
 from hacore.api.goals import disarm_progress, evacuation_progress
 from hacore.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.explain.cluster_view import ClusterView
 from hacore.protocol.requests import JSON, Document, Snapshot, Unavailable
 from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
 
@@ -81,12 +82,12 @@ def test_maintenance_waits_for_a_frozen_service_unless_it_was_stopped(
     frozen = {"state": "freeze", "node": "node3", "request_id": "1"}
     cluster.put(STATUS, {"nodes": {"node3": "maintenance"}, "maintenance": ["node3"], "services": {"proc:a": frozen}})
     cluster.put("lrm/node3", {"results": results})
-    assert evacuation_progress("node3", cluster.snapshot()).done is is_done
+    assert evacuation_progress("node3", ClusterView(cluster.snapshot(), 0.0)).done is is_done
 
 
 def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
     status = Status(services={"proc:a": ServiceRecord("error", "node1", "1")}, disarm=Disarm("freeze", "disarming"))
-    progress = disarm_progress(Snapshot({STATUS: Document(dump(status), 1)}, 1))
+    progress = disarm_progress(ClusterView(Snapshot({STATUS: Document(dump(status), 1)}, 1), 0.0))
     assert progress.done is None
     assert "stay guarded: proc:a" in progress.text
 

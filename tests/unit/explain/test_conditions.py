@@ -246,7 +246,7 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     status = build_status(view)
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
-    assert request_progress(WEB, view.snapshot).done is None
+    assert request_progress(WEB, ClusterView(view.snapshot, view.time_of_day_s)).done is None
     assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB, None).short
 
 
@@ -283,7 +283,7 @@ def test_all_commands_agree(code: WarningCode) -> None:
 def test_wait_names_the_obstacle(code: WarningCode) -> None:
     view = EXAMPLES[code].build_view()
     condition = next(condition for condition in find_conditions(view) if condition.code is code)
-    assert condition.problem in request_progress(WEB, view.snapshot).text
+    assert condition.problem in request_progress(WEB, ClusterView(view.snapshot, view.time_of_day_s)).text
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])

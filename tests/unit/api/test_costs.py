@@ -1,0 +1,30 @@
+"""The work of a request grows at most linearly with the number of services, and a wait leaves the processor free."""
+
+from pathlib import Path
+from unittest.mock import patch
+
+import msgspec
+
+from hacore import Cluster
+from hacore.documents.schema import Admitted, LrmStatus, Resource, Status
+from tests.unit.cli.fake_cluster import FakeCluster
+
+
+def write_file(cluster: FakeCluster, count: int) -> Path:
+    services = {f"proc:s{n}": {"node": "node1", "config": {"command": f"sleep {n}"}} for n in range(count)}
+    path = cluster.directory / "cluster.toml"
+    path.write_bytes(msgspec.toml.encode({"services": services}))
+    return path
+
+
+def test_progress_of_a_file_does_not_decode_documents_per_service(cluster: FakeCluster) -> None:
+    large = (Status, LrmStatus, dict[str, Resource], dict[str, Admitted])
+    decodings = []
+    with Cluster.open(cluster.directory) as api, cluster.run_master():
+        for count in (2, 20):
+            applied = api.apply(write_file(cluster, count))
+            applied.wait(60)
+            with patch("msgspec.convert", wraps=msgspec.convert) as convert:
+                assert applied.progress().done
+            decodings.append(len([call for call in convert.call_args_list if call.args[1] in large]))
+    assert decodings[0] == decodings[1] > 0
