@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
+from time import thread_time
 from typing import Literal
 
 from hacore.api import goals
@@ -26,6 +27,8 @@ from hacore.protocol.requests import Snapshot, Unavailable
 READ_INTERVAL_S = 3.0
 """The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
 POLL_INTERVAL_S = 0.05
+PAUSE_FACTOR = 4
+"""A wait pauses this many times as long as its last evaluation has computed, so it uses about a fifth of a core."""
 RETRY_INTERVAL_S = 0.5
 TIMEOUT_ADVICE = "the command remains in effect; see `hacore status`"
 
@@ -106,6 +109,7 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
     deadline_s = now_s() + timeout_s
     shown = ""
     while True:
+        began_cpu_s = thread_time()
         seen = cluster.store.read(("",))
         if isinstance(seen, Unavailable):
             progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
@@ -117,6 +121,9 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
         if progress.done is not None or now_s() >= deadline_s:
             return progress
         until_s = min(deadline_s, now_s() + READ_INTERVAL_S)
+        pause_s = min(PAUSE_FACTOR * (thread_time() - began_cpu_s), until_s - now_s())
+        if pause_s > 0:
+            time.sleep(pause_s)
         while now_s() < until_s and not cluster.store.has_changed(since, ("",)):
             time.sleep(POLL_INTERVAL_S)
 

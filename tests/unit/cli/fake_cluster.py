@@ -161,7 +161,9 @@ class FakeCluster:
             slept_s.append(duration_s)
             act()
 
-        with patch.multiple("hacore.api.control", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s)):
+        with patch.multiple(
+            "hacore.api.control", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s), thread_time=lambda: 0.0
+        ):
             yield
 
 
