@@ -15,10 +15,11 @@ from __future__ import annotations
 import json
 import re
 import unicodedata
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property, partial
 from itertools import chain, combinations
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self, TypeAlias
@@ -70,6 +71,8 @@ from hacore.explain.conditions import Condition, WarningCode
 from hacore.explain.findings import refuse_failures
 from hacore.linux.clock import now_s
 from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, plan, with_documents
+from hacore.operations.driver import ServiceError
+from hacore.operations.service import Service
 from hacore.protocol.requests import JSON, Snapshot
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED)
@@ -255,7 +258,7 @@ def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSO
 
 def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: bool = False) -> Resource:
     """Apply the options. Raises InvalidInputError unless the type of the service accepts what is new or changed."""
-    from hacore.drivers.services import ServiceError, validate
+    from hacore.drivers.services import validate
 
     new = apply_options(resource, options)
     if is_new or new.config != resource.config:
@@ -492,14 +495,22 @@ class _MachineChecks:
 
     def __init__(self, directory: Path, locate: Locator) -> None:
         self._directory, self._locate = directory, locate
+        self._find_home = cache(partial(state_path, directory))
         self._warnings: dict[str, tuple[Condition, ...]] = {}
         self._metadata: dict[str, AgentMetadata] = {}
+        self._couplings: _Couplings | None = None
+
+    @cached_property
+    def _node(self) -> str:
+        """The name of this machine's node; "" if it is none."""
+        return load_config(self._directory).node
 
     def run(self, revision: Revision) -> Iterator[Condition]:
         """Yield the warnings. Raises InvalidInputError, RefusedError and PowerError."""
         old, new = revision.old, revision.new
         check_disks(old.services, new.services)
-        newly_managed = list_newly_managed(revision)
+        newly_managed = set(list_newly_managed(revision))
+        self._couplings = None  # after a conflict, there may be other services
         for sid, resource in new.services.items():
             if sid in newly_managed or sid not in old.services or old.services[sid].config != resource.config:
                 key = repr((sid, resource.config))
@@ -517,10 +528,13 @@ class _MachineChecks:
         old, services = revision.old.services.get(sid), revision.new.services
         with self._locate("services", sid, "config"):
             check_definitions(sid, services[sid], old)
-        if is_new:
-            yield from _warn_of_old_instance(self._directory, sid, services[sid])
-        if is_new or (old and _manages_more(sid, old, services[sid])):
-            yield from check_new_service(self._directory, sid, services, members_of(revision.snapshot))
+        if is_new and self._node in {"", services[sid].node}:
+            yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
+        if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
+            home = self._find_home(self._node)
+            self._couplings = self._couplings or _Couplings(services, home, self._node)
+            self._couplings.refuse(sid)
+            yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.drivers.fence_agents import validate_device
@@ -540,7 +554,7 @@ def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
 
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
     """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
-    from hacore.drivers.services import ServiceError, check_definition, list_parts
+    from hacore.drivers.services import check_definition, list_parts
 
     before = {}
     if old:
@@ -555,19 +569,13 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
 
 
 def check_new_service(
-    directory: Path, sid: str, configured: Mapping[str, Resource], nodes: Collection[str]
+    home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
 ) -> tuple[Condition, ...]:
-    """Return the warnings of this machine, if it is a node. Raises RefusedError if it would refuse the service.
-
-    ``configured`` has the new service and all others.
-    """
-    from hacore.drivers.services import NoSuchServiceError, ServiceError
+    """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
+    from hacore.drivers.services import NoSuchServiceError
     from hacore.reports.collectors import find_missing
 
-    if not (node := load_config(directory).node):
-        return ()
-    home, resource, risk = state_path(directory, node), configured[sid], ""
-    _refuse_coupling(home, node, sid, configured)
+    risk = ""
     try:
         service = open_service(sid, resource.config, home, node)
         if refusal := service.check_starters().explain(sid, nodes):
@@ -583,28 +591,39 @@ def check_new_service(
     return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
 
 
-def _refuse_coupling(home: Path, node: str, sid: str, configured: Mapping[str, Resource]) -> None:
-    """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
-    from hacore.drivers.services import ServiceError
+class _Couplings:
+    """Finds the managed services that this node's configuration ties to each other, without comparing all pairs."""
 
-    others = {name: other for name, other in configured.items() if name != sid and other.state != "ignored"}
-    for name, other in others.items():
-        with suppress(ServiceError):
-            service = open_service(sid, configured[sid].config, home, node)
-            if coupling := service.find_coupling(open_service(name, other.config, home, node)):
-                advice = f"manage only one of them, or run `hacore remove {name}` and add both as one group"
-                raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
+    def __init__(self, configured: Mapping[str, Resource], home: Path, node: str) -> None:
+        self._services: dict[str, Service] = {}
+        self._suspects: defaultdict[str, set[str]] = defaultdict(set)
+        users: defaultdict[str, set[str]] = defaultdict(set)
+        for sid, resource in _list_managed(configured).items():
+            with suppress(ServiceError):
+                self._services[sid] = open_service(sid, resource.config, home, node)
+                for use in self._services[sid].list_uses():
+                    users[use].add(sid)
+        for sid, service in self._services.items():
+            with suppress(ServiceError):
+                for other in {user for use in service.list_coupled_uses() for user in users[use]} - {sid}:
+                    self._suspects[sid].add(other)
+                    self._suspects[other].add(sid)
+
+    def refuse(self, sid: str) -> None:
+        """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
+        for other in sorted(self._suspects[sid]):
+            with suppress(ServiceError):
+                if coupling := self._services[sid].find_coupling(self._services[other]):
+                    advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
+                    raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
 
 
-def _warn_of_old_instance(directory: Path, sid: str, resource: Resource) -> Iterator[Condition]:
+def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Condition]:
     """Yield a warning if the service was left running with other settings. Only its own node has that record."""
-    from hacore.drivers.services import ServiceError
     from hacore.drivers.services.local_host import StartedConfigs
 
-    if load_config(directory).node not in {"", resource.node}:
-        return
     with suppress(ServiceError):
-        started = StartedConfigs(state_path(directory, resource.node)).read(sid)
+        started = StartedConfigs(home).read(sid)
         if started and (changed := changed_start_settings(started, resource.config)):
             advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
             yield Condition(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
@@ -614,7 +633,7 @@ def check_disks(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> Non
     """Raise RefusedError if an added or changed service has a guest that writes to the disk of another guest."""
     # The master cannot check this, because the disks are named in files on the nodes.
     before = _list_managed(old)
-    changed = [sid for sid, it in _list_managed(new).items() if sid not in before or before[sid].config != it.config]
+    changed = {sid for sid, it in _list_managed(new).items() if sid not in before or before[sid].config != it.config}
     if conflict := next(find_disk_conflicts(new, changed), ""):
         raise RefusedError(f"{conflict}; {DISK_ADVICE}")
 
@@ -635,7 +654,7 @@ def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]
 
 def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
     """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
-    from hacore.drivers.services import ServiceError, list_parts
+    from hacore.drivers.services import list_parts
     from hacore.drivers.services.libvirt import read_disks
 
     disks = {}

@@ -209,8 +209,10 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
 
 def _add_defaults(kind: type[Resource] | type[Settings], old: JSON, new: JSON) -> tuple[JSON, JSON]:
     """Return both sides of a change with the values that documents omit."""
+    if not (isinstance(old, dict) and isinstance(new, dict)):
+        return old, new
     defaults = {field.name: field.default for field in fields(kind) if isinstance(field.default, str | int | float)}
-    return (defaults | old, defaults | new) if isinstance(old, dict) and isinstance(new, dict) else (old, new)
+    return defaults | old, defaults | new
 
 
 def _choose_event(old: JSON, new: JSON) -> str:

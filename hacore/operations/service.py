@@ -318,12 +318,16 @@ class Service:
     def find_coupling(self, other: Service) -> str:
         """Return something that one of the services manages, and that starts or stops with the other; else ""."""
         for first, second in ((self, other), (other, self)):
-            coupled = {use for driver, part in first.select(Coupled) for use in driver.list_coupled_uses(*part)}
-            if shared := (coupled - first._list_uses()) & second._list_uses():
+            if shared := (first.list_coupled_uses() - first.list_uses()) & second.list_uses():
                 return f"{second.sid} manages {min(shared)}, which this node's configuration ties to {first.sid}"
         return ""
 
-    def _list_uses(self) -> set[str]:
+    def list_coupled_uses(self) -> set[str]:
+        """Return what starts or stops with the parts on this node."""
+        return {use for driver, part in self.select(Coupled) for use in driver.list_coupled_uses(*part)}
+
+    def list_uses(self) -> set[str]:
+        """Return what the parts manage exclusively."""
         return {use for part in self.parts for use in self._drivers[part.sid].list_exclusive_uses(*part)}
 
     def list_probed_names(self) -> set[str]:

@@ -186,10 +186,9 @@ def test_replica_is_used_only_on_request_and_only_if_the_disks_are_away(
 
 
 def test_add_refuses_an_unknown_guest_and_warns_of_a_replica(pve: FakeProxmox, tmp_path: Path) -> None:
-    (tmp_path / "hacore.toml").write_text('node = "pve2"\n')
     with pytest.raises(RefusedError, match="no node has a guest of this type with this id"):
-        check_new_service(tmp_path, "ct:100", {"ct:100": Resource("pve1")}, ())
+        check_new_service(tmp_path, "pve2", "ct:100", Resource("pve1"), ())
     pve.config(VM).write_text(f"scsi0: {DISK}\n")
     pve.answer("/cluster/replication", {"guest": 100, "target": "pve3"})
-    (warning,) = check_new_service(tmp_path, VM, {VM: Resource("pve1", config={"recover_from_replica": True})}, ())
+    (warning,) = check_new_service(tmp_path, "pve2", VM, Resource("pve1", config={"recover_from_replica": True}), ())
     assert "a recovery on pve3 loses all changes since the last replication" in warning.text

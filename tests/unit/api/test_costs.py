@@ -5,11 +5,15 @@ from pathlib import Path
 from unittest.mock import Mock, patch
 
 import msgspec
+import pytest
 
 from hacore import Cluster
 from hacore.api.control import follow
 from hacore.api.goals import Progress
 from hacore.documents.schema import Admitted, LrmStatus, Resource, Status
+from hacore.drivers.services.local_host import open_service
+from hacore.errors import RefusedError
+from hacore.operations.service import Service
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -42,3 +46,26 @@ def test_wait_pauses_in_proportion_to_its_work_although_the_store_changes(cluste
     ):
         follow(api, goal, 10.0)
     assert goal.call_count == 11
+
+
+def test_node_does_not_compare_all_pairs_of_new_services(cluster: FakeCluster) -> None:
+    (cluster.directory / "hacore.toml").write_text('node = "node1"')
+    with (
+        Cluster.open(cluster.directory) as api,
+        patch("hacore.api.configuration.open_service", wraps=open_service) as opened,
+    ):
+        api.apply(write_file(cluster, 20))
+    assert opened.call_count == 2 * 20
+
+
+@pytest.mark.parametrize("ties", [{"proc:s0": {"proc:s2"}}, {"proc:s2": {"proc:s0"}}])
+def test_coupling_is_found_in_both_directions(
+    cluster: FakeCluster, ties: dict[str, set[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (cluster.directory / "hacore.toml").write_text('node = "node1"')
+    monkeypatch.setattr(Service, "list_uses", lambda service: {service.sid})
+    monkeypatch.setattr(Service, "list_coupled_uses", lambda service: ties.get(service.sid, set()))
+    with Cluster.open(cluster.directory) as api:
+        api.apply(write_file(cluster, 2))
+        with pytest.raises(RefusedError, match=r"proc:s2 could run twice.*hacore remove proc:s0"):
+            api.apply(write_file(cluster, 3))
