@@ -122,7 +122,7 @@ class Cluster(StoreConnection):
     def status(self) -> ClusterStatus:
         """Return the master, the nodes, the services and warnings.
 
-        To learn whether a master is active, this waits for a renewal of its lock, usually for less than a second.
+        To learn whether a master is active, this asks the master to renew its lock, and waits for the renewal.
         """
         return self._status_reader.read()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 
 from hacore.api.store_access import StoreConnection, read
 from hacore.config.directory import timing_of
-from hacore.config.machine import load_config, state_path
+from hacore.config.machine import Config, ConfigError, load_config, state_path
 from hacore.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.drivers.stores import Store
 from hacore.errors import HacoreError, NotFoundError
@@ -21,6 +22,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Message, SocketClient, connect
 from hacore.protocol.locks import heartbeat_key
 from hacore.protocol.requests import Snapshot
+from hacore.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers, request_round
 
 OUTAGE_WARNING = (
     "the store does not answer this machine, so the states of services are unknown; start none by hand; a node without "
@@ -39,16 +41,8 @@ class PeerStatus(Struct, frozen=True):
 
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:
     """Ping all nodes, for up to half a second. Without a snapshot that has the key, this machine's copy is used."""
-    from hacore.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
-
     config = load_config(directory)
-    peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
-    if not peers.keys.ping and config.node:
-        peers = PeerDirectory.load(state_path(directory, config.node) / MONITOR_DIRECTORY)
-    elif not peers.keys.ping:
-        copies = directory.glob(f"nodes/*/{MONITOR_DIRECTORY}/{COPY_NAME}")
-        newest = max(copies, key=lambda path: path.stat().st_mtime, default=None)
-        peers = PeerDirectory.load(newest.parent) if newest else PeerDirectory()
+    peers = _find_peers(directory, config, snapshot)
     if config.is_local and not peers.is_local:  # an operator's machine, which is no node
         return {}
     reports = ping_peers(peers, config)
@@ -57,6 +51,24 @@ def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, Pe
         node: PeerStatus(peers.listeners[node].port, sorted(report.addresses), extenders[node])
         for node, report in reports.items()
     }
+
+
+def wake_crm(directory: Path, snapshot: Snapshot, node: str) -> None:
+    """Ask the node's CRM for a round. This needs only the key for pings, and has no effect without that key."""
+    with suppress(ConfigError, OSError):  # the next round comes anyway
+        config = load_config(directory)
+        request_round(_find_peers(directory, config, snapshot), config, node)
+
+
+def _find_peers(directory: Path, config: Config, snapshot: Snapshot | None) -> PeerDirectory:
+    peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
+    if not peers.keys.ping and config.node:
+        peers = PeerDirectory.load(state_path(directory, config.node) / MONITOR_DIRECTORY)
+    elif not peers.keys.ping:
+        copies = directory.glob(f"nodes/*/{MONITOR_DIRECTORY}/{COPY_NAME}")
+        newest = max(copies, key=lambda path: path.stat().st_mtime, default=None)
+        peers = PeerDirectory.load(newest.parent) if newest else PeerDirectory()
+    return peers
 
 
 class LocalClusterError(HacoreError):

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct, to_builtins
 
-from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power
+from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power, wake_crm
 from hacore.api.store_access import describe_service, open_as_operator, read_unchecked
 from hacore.api.timing import TimingReport
 from hacore.config.directory import OPERATOR_TIMEOUT_S
@@ -137,6 +137,8 @@ def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[C
     return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
 
 
+FIRST_PAUSE_S = 0.01
+"""The pause between reads begins with this, and doubles up to POLL_INTERVAL_S."""
 POLL_INTERVAL_S = 0.1
 MAX_WATCH_GAP_S = 3.0
 """After a longer time without reads, a changed manager lock does not show that the master is still active."""
@@ -189,17 +191,21 @@ class StatusReader:
         """Return all documents, and whether a master is active. Waits for a renewal, at most for ``offline_s``."""
         if now_s() - self._read_s > MAX_WATCH_GAP_S:
             self._tracker = ChangeTracker()
+        pause_s = 0.0
         while True:
             snapshot, self._read_s = read_unchecked(self._store), now_s()
             self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
             limit_s = timing_or_default(self._documents.apply(snapshot)).offline_s
-            if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner:
+            if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
                 return snapshot, False
             if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
                 return snapshot, True
             if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
                 return snapshot, False
-            time.sleep(POLL_INTERVAL_S)
+            # The answer to a ping would only show that a thread runs. A renewal shows that rounds reach the store.
+            wake_crm(self._directory, snapshot, master)
+            pause_s = min(max(FIRST_PAUSE_S, 2 * pause_s), POLL_INTERVAL_S)
+            time.sleep(pause_s)
 
 
 RELAY_VARIABLE = "HACORE_RELAY"

@@ -43,8 +43,8 @@ STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its sto
   disarm     whether the watchdogs are released, or about to be
   warning    a condition that may need your attention; --json adds its code, see docs/codes.md
 
-Only an active master keeps the states of nodes and services up to date. This command therefore waits until the master
-renews its lock, usually for less than a second. If no master does, the first line says so, with the age of the states,
+Only an active master keeps the states of nodes and services up to date. This command therefore asks the master to renew
+its lock, and waits for that renewal. If no master does, the first line says so, with the age of the states,
 and these are shown as "was online" or "was started". A node that has just failed is shown as online until its heartbeat
 times out; see `hacore timing`.
 

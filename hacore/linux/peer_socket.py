@@ -38,6 +38,8 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     """Grows with each ``ask`` of a process, also with a repeated one, so that a replay is recognised."""
     extended: tuple[str, ...] = ()
     """In a ``pong``: the nodes whose leases the sender is extending."""
+    wants_round: bool = False
+    """In a ``ping``: the CRM should begin its next round now. Older CRMs ignore this."""
 
 
 class PeerKeys(NamedTuple):

@@ -118,6 +118,8 @@ class PeerDirectory(msgspec.Struct, frozen=True):
 PUBLISH_INTERVAL_S = 2.0
 """How often a CRM compares its addresses with the published ones."""
 PING_TIMEOUT_S = 0.5
+REQUESTED_ROUND_INTERVAL_S = 0.2
+"""Pings wake a CRM at most this often, because monitors without privileges can send them, and they can be replayed."""
 
 
 def _listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
@@ -196,6 +198,7 @@ class LeaseServer:
         self._sequences: dict[str, int] = {}
         """By nonce: the sequence of the newest request."""
         self._agreed_s: dict[str, float] = {}
+        self._next_requested_round_s = 0.0
         self._snapshot = Snapshot({}, 0)
         self._lock = threading.Lock()
         self._disk_writer = BackgroundWriter()
@@ -239,6 +242,9 @@ class LeaseServer:
         if self._store.is_replaced:  # no lease is extended without the node's own CRM, so its services end, too
             return
         if message.kind == "ping":
+            if message.wants_round and now_s() >= self._next_requested_round_s:
+                self._next_requested_round_s = now_s() + REQUESTED_ROUND_INTERVAL_S
+                self._wake.set()
             extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
             pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)
             self._socket.send(pong, source)
@@ -257,6 +263,13 @@ class PeerReport(NamedTuple):
     """The addresses at which it has answered."""
     extended: set[str]
     """The nodes whose leases it is extending."""
+
+
+def request_round(directory: PeerDirectory, config: Config, node: str) -> None:
+    """Ask the CRM of a node to begin its next round now. The request may be lost or ignored. Raises OSError."""
+    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
+        for endpoint in directory.find_endpoints(node, config.node):
+            socket.send(PeerMessage("ping", "", node, "", 0, wants_round=True), endpoint)
 
 
 def ping_peers(directory: PeerDirectory, config: Config) -> dict[str, PeerReport]:

@@ -9,18 +9,21 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from hacore.api.status_reader import StatusReader
 from hacore.api.store_access import read_unchecked
 from hacore.config.directory import create, store_path
 from hacore.config.machine import Config, ConfigError, parse_config
 from hacore.documents.schema import SECRET_KEY
 from hacore.drivers.stores.sqlite import SqliteStore
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
+from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.runtime.joining import NodeStore
 from hacore.runtime.lease_messages import (
@@ -32,6 +35,7 @@ from hacore.runtime.lease_messages import (
     PeerDirectory,
     listener_key,
     ping_peers,
+    request_round,
 )
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
@@ -107,6 +111,24 @@ def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
     assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
     assert wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
     assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
+
+
+def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.runtime.lease_messages.REQUESTED_ROUND_INTERVAL_S", 3600.0)
+    copy = wait_for(alpha.load_monitor_copy)
+    for is_requested, is_woken in ((False, False), (True, True), (True, False)):
+        alpha.wake.clear()
+        if is_requested:
+            request_round(copy, Config(), "alpha")
+        wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
+        assert alpha.wake.is_set() == is_woken
+
+
+def test_status_wakes_the_master_but_believes_only_a_renewal(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.api.status_reader.now_s", count(step=1.0).__next__)
+    alpha.store.transact({}, {MANAGER_LOCK_KEY: Lock("alpha", 1).to_document()})
+    assert not StatusReader(alpha.home, alpha.store).read(with_power=False).master.active
+    assert alpha.wake.wait(MAX_WAIT_S)
 
 
 def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
