@@ -13,13 +13,16 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, replace
-from typing import Any, TypeVar
+from functools import cache, lru_cache
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
 
 from hacore.documents.checks import Check
 from hacore.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
 from hacore.documents.validation import type_of
 from hacore.errors import InvalidInputError
-from hacore.protocol.requests import JSON, Document, Job, Request, Snapshot, Transact
+from hacore.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
 
 MASK = "***"
 """Stands for a hidden text."""
@@ -29,6 +32,7 @@ _PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields
 _PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
 _PUBLIC_DEVICE_FIELDS = {"agent"}
 _PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
+_FREQUENT_PUBLIC_REQUESTS = {Clock, RowFired}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
 
@@ -81,18 +85,33 @@ def hide_document(key: str, value: JSON) -> JSON:
 
 def hide_request(request: R) -> R:
     """Return the request without the secrets in documents that it writes, in jobs, and in a field ``config``."""
+    if type(request) in _FREQUENT_PUBLIC_REQUESTS:
+        return request
     if isinstance(request, Transact):
         return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
-    values = {field.name: getattr(request, field.name) for field in fields(request)}  # type: ignore[arg-type] # all are dataclasses
+    values = {name: getattr(request, name) for name in _list_fields(type(request))}  # type: ignore[arg-type] # a type is hashable
     hidden = {name: hide(item) if name == "config" else _hide_jobs(item) for name, item in values.items()}
     return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var] # requests are dataclasses
+
+
+@cache
+def _list_fields(kind: type[Any]) -> tuple[str, ...]:
+    return tuple(field.name for field in fields(kind))
+
+
+def hide_job_fields(values: dict[str, Any]) -> dict[str, Any]:
+    """Return some or all fields of a job without secrets."""
+    hidden = {**values, "config": hide(values["config"])}
+    if "checks" in values:
+        hidden["checks"] = _hide_health_checks(values["checks"])
+    return hidden
 
 
 def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
         return tuple([_hide_jobs(item) for item in value])
     if isinstance(value, Job):
-        return replace(value, config=hide(value.config), checks=_hide_health_checks(value.checks))
+        return replace(value, **hide_job_fields({"config": value.config, "checks": value.checks}))
     return value
 
 
@@ -101,18 +120,54 @@ def _hide_health_checks(checks: Mapping[str, JSON]) -> dict[str, JSON]:
     return {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
 
 
-class SnapshotHider:
-    """Hides secrets in snapshots; in each revision of a document only once, because most rarely change."""
+EncodedValue: TypeAlias = "msgspec.Raw | dict[str, EncodedValue]"
+"""A JSON text, or an object of such values. Texts are immutable, and differ for 1, 1.0 and true."""
+
+_encode = msgspec.json.Encoder().encode
+
+
+def encode_value(value: object) -> msgspec.Raw:
+    """Return a value as a JSON text."""
+    return msgspec.Raw(_encode(value))
+
+
+class DocumentHider:
+    """Encodes documents as JSON without their secrets. Unchanged documents and services are hidden only once."""
 
     def __init__(self) -> None:
-        self._documents: dict[str, Document] = {}
+        self._documents: dict[str, tuple[int, EncodedValue]] = {}
+        """The last revision of each document, and its hidden form."""
+        self._services: dict[str, dict[bytes, msgspec.Raw]] = {RESOURCES: {}, ADMITTED: {}}
+        """By document: the hidden text of each service, by its real text."""
 
-    def hide(self, snapshot: Snapshot) -> Snapshot:
+    def hide_snapshot(self, snapshot: Snapshot) -> EncodedValue:
         """Return the snapshot without secrets."""
+        documents = {}
         for key, document in snapshot.documents.items():
-            if key not in self._documents or self._documents[key].revision != document.revision:
-                self._documents[key] = Document(hide_document(key, document.value), document.revision)
-        return Snapshot({key: self._documents[key] for key in snapshot.documents}, snapshot.revision)
+            known = self._documents.get(key)
+            if known is None or known[0] != document.revision:
+                hidden = {"value": self.hide_value(key, document.value), "revision": encode_value(document.revision)}
+                known = self._documents[key] = document.revision, hidden
+            documents[key] = known[1]
+        return {"documents": documents, "revision": encode_value(snapshot.revision)}
+
+    def hide_value(self, key: str, value: JSON) -> EncodedValue:
+        """Return the result of :func:`hide_document`. Each member has its own text, so that changes are found fast."""
+        if not isinstance(value, dict):
+            return encode_value(hide_document(key, value))
+        if key in self._services:
+            with suppress(UnicodeEncodeError):  # a secret need not be valid Unicode
+                return self._hide_services(key, value)
+        return {name: encode_value(item) for name, item in hide_document(key, value).items()}
+
+    def _hide_services(self, key: str, services: dict[str, JSON]) -> EncodedValue:
+        known, current = self._services[key], {}
+        hidden: dict[str, EncodedValue] = {}
+        for sid, service in services.items():
+            text = _encode(service)
+            hidden[sid] = current[text] = known.get(text) or encode_value(_hide_service(service))
+        self._services[key] = current
+        return hidden
 
 
 def _hide_fencing(nodes: JSON) -> JSON:
@@ -157,6 +212,7 @@ def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
     return {name: item if name in public else hide(item) for name, item in value.items()}
 
 
+@lru_cache(maxsize=1024)
 def _is_public(key: str) -> bool:
     """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
     return key not in {RESOURCES, ADMITTED, SETTINGS, RULES} and (

@@ -1,7 +1,7 @@
 """Record what has happened, for later: a daemon's entries in the history, and the node's traces after an incident.
 
 The daemon waits for neither, and does not fail for them. Entries wait in memory while the store is unavailable, so they
-are lost if the process ends meanwhile. Traces are copied because they are rotated within an hour.
+are lost if the process ends meanwhile. Traces are copied because they are rotated within hours.
 """
 
 from __future__ import annotations

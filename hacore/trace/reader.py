@@ -36,7 +36,7 @@ from msgspec.structs import replace
 from hacore.errors import InvalidInputError
 from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.properties import STORE_ORDER, PropertyDeclaration
-from hacore.trace.format import recorded_timing
+from hacore.trace.format import LineSeries, recorded_timing, restore_defaults
 
 HARDWARE_EVENTS_FILE = "events.jsonl"
 """The log of a local cluster's emulated hardware: watchdog resets, and nodes that were switched on or off."""
@@ -164,7 +164,7 @@ class Traces:
 
 
 def decode_line(text: bytes) -> dict[str, Any] | None:
-    """Return the fields of a line; None if the line is malformed."""
+    """Return the fields of a line as they were written, which may be a delta; None if the line is malformed."""
     try:
         fields = msgspec.json.decode(text)
     except msgspec.DecodeError:
@@ -173,10 +173,15 @@ def decode_line(text: bytes) -> dict[str, Any] | None:
 
 
 def decode_lines(content: bytes) -> NumberedLines:
-    """Yield the number and the fields of each line of a file."""
+    """Yield the number and the fields of each line of a file, with deltas expanded and defaults restored."""
+    series = LineSeries()
     for number, text in enumerate(content.split(b"\n"), 1):
-        if text:
-            yield number, decode_line(text)
+        if not text:
+            continue
+        if fields := decode_line(text):
+            fields = series.expand(text, fields)
+            restore_defaults(fields)
+        yield number, fields
 
 
 def read_traces(paths: Iterable[Path], decode: Callable[[bytes], NumberedLines] = decode_lines) -> Traces:
@@ -293,6 +298,8 @@ DAEMONS = frozenset({"crm", "lrm", "watchdog"})
 
 def line_problem(fields: dict[str, Any]) -> str:
     """Return what is wrong with a line's fields; "" if nothing."""
+    if "delta" in fields:
+        return "a delta that is malformed, or whose base is missing or damaged"
     missing = [name for name, kind in COMMON_KEYS.items() if not isinstance(fields.get(name), kind)]
     names = (*fields, str(fields.get("request")))
     missing += [key for name in names if name in REQUIRED_KEYS for key in REQUIRED_KEYS[name] if key not in fields]

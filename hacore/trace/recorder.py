@@ -3,6 +3,9 @@
 The format is described in :mod:`hacore.trace.format`. Daemons never wait for the disk: a process of its own writes the
 lines, :mod:`hacore.trace.trace_file`. If it is killed with the daemon, the last line may be truncated, so readers
 skip invalid JSON.
+
+Deltas refer only to lines of the same segment. A file is rotated only between segments, and a new segment begins after
+lost lines. So each file can be read by itself.
 """
 
 from __future__ import annotations
@@ -19,16 +22,18 @@ from typing import IO, Any
 
 import msgspec
 
-from hacore.documents.redaction import SnapshotHider, hide_request
+from hacore.documents.redaction import DocumentHider, EncodedValue, encode_value
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.protocol.durations import Timing
-from hacore.protocol.requests import EmitEvent, Job, Request, Snapshot
+from hacore.protocol.requests import DescribeServices, EmitEvent, FindCopies, Job, Request, Snapshot, Transact
 from hacore.trace import trace_file
-from hacore.trace.format import process_start, request_line
+from hacore.trace.format import LineSeries, make_short_line, process_start, request_line
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
-"""The size at which a trace file is rotated; one older file is kept."""
+"""The size up to which a trace file grows before it is rotated; one older file is kept."""
+SEGMENTS_PER_FILE = 4
+"""More segments repeat whole documents more often, but a damaged line then affects fewer others."""
 MAX_UNSENT_BYTES = 16 * 1024 * 1024
 """How much is kept in memory while the disk is full or does not answer. Further lines are lost."""
 CLOSE_TIMEOUT_S = 5.0
@@ -45,7 +50,7 @@ class Trace:
 
     def __init__(self, path: Path, node: str, daemon: str) -> None:
         self.source = {"node": node, "daemon": daemon}
-        self._snapshots = SnapshotHider()
+        self._hider = DocumentHider()
         self._writer = _TraceWriter(path)
 
     def write_start(self, timing: Timing, instance: str = "") -> None:
@@ -63,18 +68,41 @@ class Trace:
         """Write a request and its answer as one line. Raises nothing: a daemon must not end because of its trace."""
         source = {"t": round(now_s(), 6), **self.source}
         try:
-            public_answer = self._snapshots.hide(answer) if isinstance(answer, Snapshot) else answer
-            self._write_line({**source, **request_line(hide_request(request), public_answer)})
+            if series := _name_series(request, answer):
+                head = {**source, "request": type(request).__name__, "series": series}
+                self._writer.write(head, self._encode_content(request, answer))
+            else:
+                self._writer.write(source | make_short_line(request, answer))
         except Exception as problem:
             about = {"request": type(request).__name__, "problem": ascii(problem)}
-            self._write_line({**source, **request_line(EmitEvent("trace_incomplete", about), None)})
+            self._writer.write({**source, **request_line(EmitEvent("trace_incomplete", about), None)})
 
-    def _write_line(self, line: dict[str, Any]) -> None:
-        self._writer.write(_encode(line))
+    def _encode_content(self, request: Request[Any], answer: object) -> dict[str, EncodedValue]:
+        """Return the fields and the answer of a request, without secrets."""
+        hidden: dict[str, EncodedValue] = {}
+        if isinstance(request, Transact):
+            line = request_line(request, answer)
+            hidden["writes"] = {key: self._hider.hide_value(key, value) for key, value in request.writes.items()}
+        else:
+            line = make_short_line(request, answer)
+        if isinstance(answer, Snapshot):
+            hidden["answer"] = {"Snapshot": self._hider.hide_snapshot(answer)}
+        del line["request"]
+        return {name: hidden[name] if name in hidden else encode_value(value) for name, value in line.items()}
 
     def close(self) -> None:
         """Wait until all lines are written, unless the disk does not answer."""
         self._writer.close(CLOSE_TIMEOUT_S)
+
+
+def _name_series(request: Request[Any], answer: object) -> str:
+    """Return the series of a line that lists many services, and that resembles earlier ones; "" for other lines."""
+    kind = type(request)
+    if isinstance(request, Transact):
+        return " ".join([kind.__name__, *request.writes])
+    if isinstance(answer, Snapshot) or kind is DescribeServices or (isinstance(request, FindCopies) and request.own):
+        return kind.__name__
+    return ""
 
 
 class _TraceWriter:
@@ -85,6 +113,11 @@ class _TraceWriter:
         """The line that starts the process run. It is repeated after lost lines."""
         self._lock = threading.Lock()
         self._unsent, self._lost = bytearray(), 0
+        self._segment_bytes = MAX_FILE_BYTES // SEGMENTS_PER_FILE
+        self._segment_mark = b"%b%d\n" % (trace_file.SEGMENT_MARK, self._segment_bytes)
+        self._series = LineSeries()
+        self._room_bytes = 0
+        """How much still fits into the current segment; 0 ends the segment."""
         self._command = [sys.executable, "-I", "-S", trace_file.__file__, str(path), str(MAX_FILE_BYTES)]
         self._process, self._is_broken = self._start_process(), False
         self._replacement = BackgroundTask(self._replace_process)  # starting a program may wait for the disk
@@ -111,15 +144,18 @@ class _TraceWriter:
     def start_run(self, header: dict[str, Any]) -> None:
         """Send the first line of the process run."""
         with self._lock:
-            self._header = header
+            self._header, self._room_bytes = header, 0
             self._unsent += trace_file.HEADER_MARK + self._repeat_header(lost=0)
-        self.write(_encode(header))
+        self.write(header)
 
     def _repeat_header(self, lost: int) -> bytes:
         return _encode({**self._header, "again": True, "lost": lost}) + b"\n"
 
-    def write(self, line: bytes) -> None:
-        """Send a line. It is lost if the disk has not answered for too long; the next line that is sent says so."""
+    def write(self, line: dict[str, Any], content: dict[str, EncodedValue] | None = None) -> None:
+        """Send a line, or the head and the content of a line of a series.
+
+        The line is lost if the disk has not answered for too long; the next line that is sent records that.
+        """
         with self._lock:
             self._send()
             if len(self._unsent) > MAX_UNSENT_BYTES:
@@ -127,9 +163,19 @@ class _TraceWriter:
                 return
             if self._lost:
                 self._unsent += self._repeat_header(self._lost)
-                self._lost = 0
-            self._unsent += line + b"\n"
+                self._lost = self._room_bytes = 0
+            text = self._encode_line(line, content)
+            if len(text) > self._room_bytes:
+                self._unsent += self._segment_mark
+                self._series, self._room_bytes = LineSeries(), self._segment_bytes
+                text = self._encode_line(line, content)
+            self._room_bytes -= len(text)
+            self._unsent += text
             self._send()
+
+    def _encode_line(self, line: dict[str, Any], content: dict[str, EncodedValue] | None) -> bytes:
+        text = _encode(line) if content is None else self._series.encode(line, content)
+        return text + b"\n"
 
     def _send(self) -> None:
         try:
@@ -138,7 +184,8 @@ class _TraceWriter:
         except BlockingIOError:
             pass
         except BrokenPipeError:  # the process was killed, with the lines that it had not written yet
-            self._is_broken, lost = True, self._unsent.count(b"\n")
+            self._is_broken, self._room_bytes = True, 0
+            lost = self._unsent.count(b"\n") - self._unsent.count(self._segment_mark)
             self._unsent[:] = trace_file.HEADER_MARK + self._repeat_header(lost=0) + self._repeat_header(lost)
         if self._is_broken:
             self._replacement.start()

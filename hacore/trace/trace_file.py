@@ -8,6 +8,8 @@ A process that waits for a disk which does not answer cannot end, not even by SI
 daemons leave the disk to this process. It writes what a killed daemon has sent, and ends when it has read everything.
 
 A line that begins with ``#`` is not written, but is the header of the files after the next rotations.
+A line ``+BYTES`` is not written either. It begins a segment: lines of at most that size in total, which depend on each
+other, and so must be in one file.
 """
 
 # ruff: noqa: PTH103, PTH110, PTH116, PTH120 -- see the imports
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     A = TypeVar("A")
 
 HEADER_MARK = b"#"
+SEGMENT_MARK = b"+"
 RETRY_S = 1.0
 """How often to try again while the disk is full or read-only."""
 
@@ -100,12 +103,15 @@ def main(path: str, max_bytes: int) -> None:
         if line.startswith(HEADER_MARK):
             header = line.removeprefix(HEADER_MARK)
             continue
-        if (size := os.fstat(fd).st_size) and size + len(line) > max_bytes:
+        data, needed_bytes = line, len(line)
+        if line.startswith(SEGMENT_MARK):
+            data, needed_bytes = b"", int(line.removeprefix(SEGMENT_MARK) or 0)
+        if (size := os.fstat(fd).st_size) and size + needed_bytes > max_bytes:
             os.close(fd)
             retry(os.replace, path, path + ".1")
             fd = retry(open_file, path)
             append(fd, header)
-        append(fd, line)
+        append(fd, data)
 
 
 if __name__ == "__main__":

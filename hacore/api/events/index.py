@@ -164,7 +164,7 @@ class _FileIndex:
             line = decode_line(text) or {}
             if is_hardware:
                 self._add_hardware_line(line)
-            elif not line_problem(line):
+            elif not line_problem(line):  # this also skips deltas, which have no events and no states
                 self._add_line(line)
 
     def _add_hardware_line(self, line: dict[str, Any]) -> None:

@@ -29,6 +29,7 @@ from hacore.linux.procfs import descendants
 from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.protocol.requests import Committed, Snapshot
 from hacore.runtime.supervisor import is_daemon
+from hacore.trace.reader import decode_lines
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0
@@ -293,12 +294,8 @@ class ProcessCluster(Machines):
 
     def trace(self, node: str, daemon: str) -> list[Event]:
         """Return the lines of a trace, without incomplete ones: the last, and those of killed writers."""
-        text = (self.home(node) / "trace" / f"{daemon}.jsonl").read_text()
-        lines = []
-        for line in text.split("\n")[:-1]:
-            with suppress(ValueError):
-                lines.append(json.loads(line))
-        return lines
+        content = (self.home(node) / "trace" / f"{daemon}.jsonl").read_bytes()
+        return [line for _, line in decode_lines(content) if line is not None]
 
     def format_timeline(self) -> str:
         return f"{super().format_timeline()}\n{self.status()}"

@@ -11,17 +11,31 @@ from pathlib import Path
 
 import pytest
 
+from hacore.api.events.index import TraceIndex
+from hacore.documents.redaction import hide_document
+from hacore.documents.schema import RESOURCES
 from hacore.lab.local.event_feed import EventFeed
 from hacore.lab.trace_check.checker import check
 from hacore.linux.procfs import descendants
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.durations import Timing
-from hacore.protocol.requests import EmitEvent, PowerOff
+from hacore.protocol.requests import (
+    Committed,
+    DescribeServices,
+    Document,
+    EmitEvent,
+    PowerOff,
+    Read,
+    ServiceFacts,
+    Snapshot,
+    Transact,
+    Unavailable,
+)
 from hacore.protocol.table import Table
 from hacore.trace import recorder
 from hacore.trace.reader import read_traces
 from hacore.trace.recorder import Trace
-from tests.support.clusters.process_cluster import Event, ProcessCluster
+from tests.support.clusters.process_cluster import SECRET, Event, ProcessCluster
 
 DAEMONS = ("watchdog", "crm", "lrm")
 
@@ -258,3 +272,97 @@ def test_only_the_incomplete_line_is_lost(tmp_path: Path) -> None:
     path.rename(home / "crm.jsonl")
     EventFeed(tmp_path, tmp_path, events.append).show()
     assert [event["about"]["number"] for event in events] == [0, 1, 2]
+
+
+# -------------------------------------------------------------------------------------------------------- deltas
+
+
+def make_services(revision: int, unchanged: int = 3) -> Event:
+    """Return a resources document in which each revision replaces the first service."""
+    sids = [f"proc:new{revision}", *(f"proc:{number}" for number in range(unchanged))]
+    return {sid: {"node": "node1", "config": {"command": SECRET}} for sid in sids}
+
+
+def write_read(trace: Trace, revision: int, unchanged: int = 3) -> None:
+    document = Document(make_services(revision, unchanged), revision)
+    trace.write_request(Read(("",)), Snapshot({RESOURCES: document}, revision))
+
+
+def check_reads(path: Path) -> list[int]:
+    """Check that a file by itself yields the documents that were read, and return their revisions."""
+    traces = read_traces([path])
+    assert traces.malformed == []
+    reads = [line for run in traces.process_runs for line in run.lines if line.request == "Read"]
+    for line in reads:
+        expected = hide_document(RESOURCES, make_services(line.read_revision))
+        assert repr(line.answer("Snapshot")["documents"][RESOURCES]["value"]) == repr(expected)
+    return [line.read_revision for line in reads]
+
+
+def test_lines_do_not_grow_with_unchanged_services(tmp_path: Path) -> None:
+    facts, last_lines = ServiceFacts(False, False, (), (), (), False, False, False), []
+    for count in (3, 1000):
+        path = tmp_path / f"{count}.jsonl"
+        trace = Trace(path, "node1", "crm")
+        for revision in (1, 2):
+            services = make_services(revision, count)
+            trace.write_request(Read(("",)), Unavailable("timed out"))
+            trace.write_request(Transact({}, {"lock/manager": {}}), Committed(revision))
+            write_read(trace, revision, count)
+            trace.write_request(Transact({}, {RESOURCES: services}), Committed(revision))
+            trace.write_request(DescribeServices(Snapshot({}, 0)), dict.fromkeys(services, facts))
+        trace.close()
+        assert SECRET not in path.read_text()
+        last_lines.append([line | {"t": 0, "base": 0} for line in read_lines(path)[-3:]])
+    assert last_lines[0] == last_lines[1]
+    assert all("delta" in line for line in last_lines[0])
+
+
+@pytest.mark.parametrize("max_bytes", [1500, 6000, 7001])
+def test_each_rotated_file_is_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, max_bytes: int) -> None:
+    """With the smallest size, each line exceeds a segment."""
+    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", max_bytes)
+    for revisions in (range(1, 90), range(90, 100)):
+        trace = Trace(tmp_path / "crm.jsonl", "node1", "crm")
+        trace.write_start(Timing())
+        for revision in revisions:
+            write_read(trace, revision)
+        trace.close()
+    found = check_reads(tmp_path / "crm.jsonl.1") + check_reads(tmp_path / "crm.jsonl")
+    assert found == list(range(found[0], 100))
+    assert max(file.stat().st_size for file in tmp_path.iterdir()) <= max_bytes
+
+
+def test_series_begins_anew_after_lost_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    trace = Trace(path := tmp_path / "crm.jsonl", "node1", "crm")
+    trace.write_start(Timing())
+    for revision, limit in enumerate((4000, 4000, -1, 4000, 4000), 1):
+        monkeypatch.setattr(recorder, "MAX_UNSENT_BYTES", limit)
+        write_read(trace, revision)
+    trace.close()
+    assert check_reads(path) == [1, 2, 4, 5]
+    assert ["delta" in line for line in read_lines(path) if "series" in line] == [False, True, False, True]
+
+
+def test_series_begins_anew_with_a_new_writer(tmp_path: Path) -> None:
+    others = set(descendants(os.getpid()))
+    trace = Trace(path := tmp_path / "crm.jsonl", "node1", "crm")
+    (pid,) = set(descendants(os.getpid())) - others
+    os.kill(pid, signal.SIGSTOP)
+    os.waitid(os.P_PID, pid, os.WSTOPPED)
+    trace.write_start(Timing())
+    write_read(trace, 1)
+    os.kill(pid, signal.SIGKILL)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    for revision in (2, 3, 4):
+        write_read(trace, revision)
+    trace.close()
+    assert check_reads(path) == [3, 4]
+
+
+def test_index_loads_a_span_that_begins_with_deltas(stopped_cluster: ProcessCluster) -> None:
+    summary = TraceIndex([stopped_cluster.directory]).refresh()
+    reads = [line for line in stopped_cluster.trace("node2", "crm") if line.get("request") == "Read"][2:]
+    timeline = summary.load_timeline(summary.date_s("node2", "", reads[0]["t"]), summary.end_s)
+    (run,) = timeline.traces.by_daemon["node2", "crm"]
+    assert [line.fields for line in run.lines if line.request == "Read"] == reads

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 
-from hacore.documents.redaction import SnapshotHider, hide_document, hide_request, is_secret, mask_secrets
+from hacore.documents.redaction import DocumentHider, hide_document, hide_request, is_secret, mask_secrets
 from hacore.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.documents.validation import find_invalid_parts
 from hacore.protocol.requests import (
@@ -80,10 +81,18 @@ def as_text(value: object) -> str:
 def test_documents_have_no_secrets_and_stay_as_valid_as_they_were(case: str) -> None:
     key, value = DOCUMENTS[case]
     real = Snapshot({key: Document(value, 7)}, 7)
-    hidden = SnapshotHider().hide(real)
+    hidden = msgspec.json.decode(msgspec.json.encode(DocumentHider().hide_snapshot(real)), type=Snapshot)
     assert SECRET not in as_text(hidden)
     assert str(PIN) not in as_text(hidden)
     assert find_invalid_parts(hidden) == find_invalid_parts(real), "a replayed daemon must report the same"
+
+
+def test_earlier_values_do_not_affect_how_a_document_is_hidden() -> None:
+    changes: list[JSON] = [{"max_restart": 1}, {"max_restart": True}, {"max_restart": 1.0}, {"config": "\ud800"}]
+    services = [(RESOURCES, {"proc:a": SERVICE, "proc:db": SERVICE | change}) for change in changes]
+    hider = DocumentHider()
+    for key, value in (*DOCUMENTS.values(), *services):
+        assert msgspec.json.encode(hider.hide_value(key, value)) == msgspec.json.encode(hide_document(key, value))
 
 
 def test_public_parts_remain() -> None:
