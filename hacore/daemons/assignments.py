@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from functools import cached_property
 
 from hacore.documents.rules import StartOrder
@@ -17,19 +18,31 @@ from hacore.documents.schema import (
     ServiceRecord,
     Settings,
     Status,
+    parse_memory,
 )
 from hacore.manager.admission import apply_admitted
 from hacore.manager.start_order import OrderedStarts, find_dependents
 from hacore.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
 from hacore.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 
-MAX_WORKERS = 4
-"""Workers that may run at the same time: this many checks, and this many other jobs."""
-MAX_WAVES = 16
-"""With many services, more starts run at the same time, so that all are started in this many waves."""
+MAX_PROBES = 4
+"""How many routine probes, or searches for second copies, run at the same time."""
 MAX_CHECKS = 256
-"""Checks that may be spawned in addition. The host lets them wait for their turn, so that they need no rounds."""
+"""How many checks may have a worker. The host lets them wait for their turn, so that they need no rounds."""
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
+
+
+class Pool(Enum):
+    """A kind of job. Each has its own limit of workers, so that none starves another."""
+
+    CHECKS = auto()
+    LIGHT = auto()
+    HEAVY = auto()
+
+
+def is_check(job: Job) -> bool:
+    """Whether the job checks that a service is still running, or still stopped."""
+    return job.state in {"watch", "stopped"} and not job.restart
 
 
 @dataclass(frozen=True)
@@ -167,6 +180,25 @@ class NodeDuties:
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
         )
 
+    def find_pool(self, job: Job) -> Pool:
+        """Return the pool that limits the job. A live move is heavy, and so is a service that declares memory."""
+        if is_check(job):
+            return Pool.CHECKS
+        resource = self.resources.get(job.sid)
+        if job.state == "migrate" or (resource and parse_memory(resource.memory or "0")):
+            return Pool.HEAVY
+        return Pool.LIGHT if job.sid.partition(":")[0] in self._light_types else Pool.HEAVY
+
+    @cached_property
+    def _light_types(self) -> Collection[str]:
+        return self.settings.light_types.replace(",", " ").split()
+
+    def count_free_workers(self, running: Iterable[Job]) -> Counter[Pool]:
+        """Return how many jobs may begin in addition to these, by pool."""
+        light, heavy = self.settings.max_light_workers, self.settings.max_workers
+        limits = Counter({Pool.CHECKS: MAX_CHECKS, Pool.LIGHT: light, Pool.HEAVY: heavy})
+        return limits - Counter(map(self.find_pool, running))
+
     def is_too_early(self, record: ServiceRecord) -> bool:
         """Whether a live move must still wait, because the target's LRM does not guard its node yet."""
         return record.state == "migrate" and record.target != self.node and record.target not in self.guarding_nodes
@@ -266,11 +298,6 @@ class NodeDuties:
 
     def resource_or_default(self, sid: str) -> Resource:
         return self.resources.get(sid) or Resource(self.node)
-
-
-def count_parallel_starts(service_count: int) -> int:
-    """How many of this many services may start at the same time, or be searched for before their start."""
-    return max(MAX_WORKERS, service_count // MAX_WAVES)
 
 
 def needs_monitoring(state: str, outcome: str) -> bool:

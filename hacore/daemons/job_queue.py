@@ -8,14 +8,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from hacore.daemons.assignments import (
-    MAX_CHECKS,
-    MAX_WORKERS,
-    NodeDuties,
-    StatusChanges,
-    count_parallel_starts,
-    needs_monitoring,
-)
+from hacore.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.daemons.shutdown import ShutdownStops
 from hacore.daemons.start_gate import NodeChecks, StartGate
 from hacore.documents.checks import is_ready
@@ -23,20 +16,10 @@ from hacore.documents.schema import ServiceRecord, member_key
 from hacore.protocol.durations import Timing, start_pause_s
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
-CHECK_BATCH_SIZE = 64
-"""How many checks one step starts at most. More would delay the next renewal."""
+MIN_BATCH_SIZE, MAX_BATCH_SIZE = 5, 64
+"""How many jobs one step starts, if not just one. More would delay the next renewal."""
 MAX_EARLY_CHECKS = 2
 """Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
-
-
-def is_check(job: Job) -> bool:
-    """Whether the job checks that a service is still running, or still stopped."""
-    return job.state in {"watch", "stopped"} and not job.restart
-
-
-def is_start(job: Job) -> bool:
-    """Whether the job starts a service, or confirms that a new one is guarded."""
-    return job.state in {"new", "started"}
 
 
 def is_retried(state: str, code: str) -> bool:
@@ -62,6 +45,8 @@ class RunningJobs:
         """Services that get no worker, because a second copy is being stopped."""
         self.kept: set[str] = set()
         """Services whose last job was a start or a check, so that they are kept running without the master."""
+        self.self_reporting: set[str] = set()
+        """Services that cannot fail without a notice, and have had none since their last job began."""
         self.last_started_s: dict[str, float] = {}
         """By service: when the round began that started its last worker; -inf if it may have ended since."""
         self._notices_s: dict[str, list[float]] = {}
@@ -70,26 +55,23 @@ class RunningJobs:
     def is_busy(self, sid: str) -> bool:
         return sid in self.running or sid in self.blocked
 
-    def count_checks(self) -> int:
-        return len([job for job in self.running.values() if is_check(job)])
-
-    def count_other_jobs(self) -> int:
-        """Return how many running jobs are not checks."""
-        return len(self.running) - self.count_checks()
-
-    def count_free_starts(self, duties: NodeDuties) -> int:
-        return max(0, count_parallel_starts(len(duties.local_records)) - self.count_other_jobs())
-
     def record_start(self, job: Job, round_start_s: float) -> None:
         self.starting = self.running[job.sid] = job
         self.last_started_s[job.sid] = round_start_s
+        self.self_reporting.add(job.sid)  # already now, because a notice may precede the outcome
         if job.state in {"started", "watch"}:
             self.kept.add(job.sid)
         else:
             self.kept.discard(job.sid)
 
+    def record_end(self, outcome: Outcome) -> None:
+        del self.running[outcome.sid]
+        if not outcome.is_self_reporting:
+            self.self_reporting.discard(outcome.sid)
+
     def record_notice(self, sid: str, now_s: float) -> None:
         """Make a check of the service due, because it may have exited."""
+        self.self_reporting.discard(sid)
         recent_s = [at_s for at_s in self._notices_s.get(sid, ()) if now_s - at_s < self._monitor_s]
         if sid in self.kept and len(recent_s) < MAX_EARLY_CHECKS:
             self._notices_s[sid] = [*recent_s, now_s]
@@ -99,6 +81,7 @@ class RunningJobs:
         """Forget the job whose worker could not be started; it is selected again when it is due."""
         if self.starting:
             self.running.pop(self.starting.sid, None)
+            self.self_reporting.discard(self.starting.sid)
             self.starting = None
 
     def forget_all(self) -> None:
@@ -106,6 +89,7 @@ class RunningJobs:
         self.outcomes = ()
         self.running.clear()
         self.last_started_s.clear()
+        self.self_reporting.clear()
         self.kept.clear()
 
 
@@ -244,31 +228,26 @@ class Backlog:
 
     def admit(self, due: list[Job], workers: RunningJobs, duties: NodeDuties) -> None:
         """Keep those of the due jobs for which a worker is free."""
-        can_spawn = workers.count_other_jobs() < MAX_WORKERS
-        can_check = workers.count_checks() < MAX_CHECKS
-        is_alone = all(is_check(job) or is_start(job) for job in due)  # otherwise starts would starve a stop
-        can_start = can_spawn or (is_alone and workers.count_free_starts(duties) > 0)
+        free = duties.count_free_workers(workers.running.values())
         # Live moves may take an hour, so they leave one worker for other jobs.
-        has_spare = all(is_check(job) or job.state == "migrate" for job in workers.running.values())
+        heavy = (job for job in workers.running.values() if duties.find_pool(job) is Pool.HEAVY)
+        has_spare = all(job.state == "migrate" for job in heavy)
 
         def has_room(job: Job) -> bool:
-            if is_check(job):
-                return can_check
-            if has_spare and (job.state != "migrate" or job.request_id in duties.cancelled_moves):
-                return True
-            return can_start if is_start(job) else can_spawn
+            pool = duties.find_pool(job)
+            is_brief = job.state != "migrate" or job.request_id in duties.cancelled_moves
+            return free[pool] > 0 or (pool is Pool.HEAVY and has_spare and is_brief)
 
         self.waiting = list(filter(has_room, due))
         self.ready_job = next((job for job in self.waiting if job.sid not in self.early), None)
 
-    def list_batch(self, free_starts: int) -> list[Job]:
-        """Return the jobs to spawn with the ready one, if many checks or starts are ready: they need no read each."""
-        ready = [job for job in self.waiting if job.sid not in self.early]
-        if self.ready_job and is_check(self.ready_job):
-            batch = list(filter(is_check, ready))[:CHECK_BATCH_SIZE]
-        else:
-            batch = list(filter(is_start, ready))[:free_starts]
-        return batch[1:] if len(batch) > MAX_WORKERS and batch[0] is self.ready_job else []
+    def list_batch(self, workers: RunningJobs, duties: NodeDuties) -> list[Job]:
+        """Return the jobs to spawn with the ready one, if many light ones are ready: they need no read each."""
+        if self.ready_job is None or (pool := duties.find_pool(self.ready_job)) is Pool.HEAVY:
+            return []
+        ready = [job for job in self.waiting if job.sid not in self.early and duties.find_pool(job) is pool]
+        free = duties.count_free_workers(workers.running.values())[pool]
+        return ready[1 : min(free, MAX_BATCH_SIZE)] if len(ready) >= MIN_BATCH_SIZE else []
 
 
 class JobQueue:
@@ -303,7 +282,7 @@ class JobQueue:
             job = self.workers.running.get(outcome.sid)
             if job is None or job.request_id != outcome.request_id:
                 continue  # an exception has interrupted the spawn of its worker, or an earlier call of this method
-            del self.workers.running[outcome.sid]
+            self.workers.record_end(outcome)
             self.changes.record_problem(job, outcome, duties)
             self.changes.record_lock(outcome, duties)
             self.retries.record_outcome(outcome, now_s)
@@ -371,11 +350,11 @@ class JobQueue:
 
     def select_stop(self, duties: NodeDuties, now_s: float) -> None:
         """Select a service to stop for the shutdown."""
-        can_spawn = self.workers.count_other_jobs() < MAX_WORKERS
+        free = duties.count_free_workers(self.workers.running.values())
 
         def can_begin(job: Job) -> bool:
             is_paused = self.retries.is_paused(job.sid, job.request_id, now_s, now_s, self.workers)
-            return can_spawn and not is_paused and not self.workers.is_busy(job.sid)
+            return free[duties.find_pool(job)] > 0 and not is_paused and not self.workers.is_busy(job.sid)
 
         self.stops.select(duties, self.workers.running, can_begin)
 
@@ -394,7 +373,7 @@ class JobQueue:
             and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
-        if due and len(workers.running) < MAX_WORKERS:
+        if due and len(workers.running) < min(MAX_PROBES, duties.settings.max_workers):
             _, sid = min(due)
             job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
             self.upkeep_job = job and replace(job, request_id=Purpose.UPKEEP.make_request_id(sid))
@@ -443,7 +422,8 @@ class JobQueue:
         restart = runs and self._is_restart_due(sid, duties)
         is_awaited = runs and self.start_gate.is_check_due(sid, duties)
         is_awaited = is_awaited and is_ready(self.changes.get_health(record.request_id, duties))
-        is_due = not outcome or restart or is_awaited or self._is_check_due(sid, record.state, outcome, round_start_s)
+        is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
+        is_due = not outcome or restart or is_awaited or is_check_due
         if not is_due or self.workers.is_busy(sid):
             return None
         if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
@@ -455,9 +435,13 @@ class JobQueue:
             return replace(job, is_exit_expected=True, crash_looping=False)
         return job
 
-    def _is_check_due(self, sid: str, state: str, outcome: str, now_s: float) -> bool:
-        last_started_s = self.workers.last_started_s.get(sid, 0.0)
-        return needs_monitoring(state, outcome) and now_s - last_started_s >= self.timing.monitor_s
+    def _is_check_due(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
+        interval_s = self.timing.monitor_s
+        if sid in self.workers.self_reporting:
+            resource = duties.resource_or_default(sid)
+            if not (resource.health or resource.member_health):  # a new health check begins with the next probe
+                interval_s = self.timing.search_s
+        return now_s - self.workers.last_started_s.get(sid, 0.0) >= interval_s
 
     def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started, and a start could follow."""
@@ -470,7 +454,7 @@ class JobQueue:
     def choose_ready_job(self, duties: NodeDuties) -> None:
         """Choose the ready job, with those that can be spawned together with it."""
         self.chosen_job = self.backlog.ready_job
-        self.further_jobs = self.backlog.list_batch(self.workers.count_free_starts(duties))
+        self.further_jobs = self.backlog.list_batch(self.workers, duties)
 
     def forget_chosen(self) -> None:
         """Forget the jobs that were chosen but not spawned; they are selected again if they are still due."""

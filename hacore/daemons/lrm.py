@@ -564,7 +564,7 @@ class Lrm(Daemon):
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.presence_checks, self.jobs.start_gate
         searches = [*self.duties.services_to_find, *gate.searches]
-        if jobs := checks.select(searches, self.jobs.workers.running, self.now_s):
+        if jobs := checks.select(searches, self.jobs.workers.running, self.duties, self.now_s):
             outcomes = yield from ask(FindServices(jobs))
             checks.record(outcomes, self.now_s)
             gate.record_searches(checks.answers, self.duties)

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from math import inf
 from typing import ClassVar
 
-from hacore.daemons.assignments import NodeDuties, count_parallel_starts
+from hacore.daemons.assignments import NodeDuties, Pool
 from hacore.daemons.base import Evaluators, StateMachine, performs
 from hacore.daemons.job_queue import RunningJobs
 from hacore.documents.schema import CopyReport, reason_entry
@@ -29,6 +29,9 @@ from hacore.protocol.requests import (
 from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import copy_table as protocol
 
+LIGHT_SEARCHES_PER_WORKER = 4
+"""A search for a light service costs less than the round that publishes its answer."""
+
 
 class PresenceChecks:
     """Which new services of other nodes run on this one: what the LRM must still check, and its answers for the master.
@@ -43,7 +46,7 @@ class PresenceChecks:
         self._answered_s: dict[str, float] = {}
         self._reasons: dict[str, str] = {}
 
-    def select(self, jobs: Sequence[Job], busy: Collection[str], now_s: float) -> tuple[Job, ...]:
+    def select(self, jobs: Sequence[Job], busy: Collection[str], duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
         """Return the checks that are due, and forget answers that are no longer needed.
 
         ``busy``: services with a worker on this node. They may be about to start here, so their checks must wait.
@@ -56,7 +59,10 @@ class PresenceChecks:
         fresh = {request_id for request_id, at_s in self._answered_s.items() if now_s - at_s < self.monitor_s}
         due = [job for job in needed if job.request_id not in fresh]
         due.sort(key=lambda job: self._answered_s.get(job.request_id, -inf))  # or repeats would starve first checks
-        return tuple(due[: count_parallel_starts(len(needed))])
+        light = [job for job in due if duties.find_pool(job) is Pool.LIGHT]
+        others = [job for job in due if duties.find_pool(job) is not Pool.LIGHT]
+        light_count = LIGHT_SEARCHES_PER_WORKER * duties.settings.max_light_workers
+        return *light[:light_count], *others[: duties.settings.max_workers]
 
     def record(self, outcomes: Sequence[Outcome], now_s: float) -> None:
         """Record the outcomes of checks. Those of requests that no longer exist are forgotten at the next selection."""

@@ -543,6 +543,15 @@ class Settings(msgspec.Struct, omit_defaults=True):
         float,
         Setting("A node is fenced if its disk or a job has been reported to hang for this long; 0: never.", minimum=0),
     ] = 60.0
+    max_workers: Annotated[
+        int, Setting("How many services a node starts, stops or moves at the same time, besides light ones.", minimum=1)
+    ] = 4
+    max_light_workers: Annotated[
+        int, Setting("How many light services a node starts or stops at the same time.", minimum=1, maximum=128)
+    ] = 32
+    light_types: Annotated[
+        str, Setting("The types whose services are light unless they declare memory, separated by commas.", "TYPES")
+    ] = "proc"
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""

@@ -17,6 +17,7 @@ import errno
 import os
 import signal
 from contextlib import suppress
+from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
 
@@ -120,9 +121,13 @@ def create_cgroup(link: Path, name: str) -> Path | None:
 
 def find_cgroup(pid: int | str) -> Path | None:
     """Return the directory of the process's control group; None if cgroups v2 are not mounted or do not show it."""
-    lines = (procfs.read_file(f"/proc/{pid}/cgroup") or b"").splitlines()
-    cgroup = next((Path(os.fsdecode(line[3:])) for line in lines if line.startswith(b"0::")), None)
-    mounts = [mount for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2"]
+    mounts = tuple(mount for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2")
+    return _locate(procfs.read_file(f"/proc/{pid}/cgroup") or b"", mounts)
+
+
+@lru_cache(4)  # each operation on a service needs that of this process
+def _locate(memberships: bytes, mounts: tuple[procfs.Mount, ...]) -> Path | None:
+    cgroup = next((Path(os.fsdecode(line[3:])) for line in memberships.splitlines() if line.startswith(b"0::")), None)
     if cgroup is None or ".." in cgroup.parts:
         return None
     return next(
@@ -155,8 +160,7 @@ def _walk(cgroup: str) -> list[str]:
 
 def _read(path: str) -> str:
     try:
-        with open(path, "rb", buffering=0) as file:  # noqa: PTH123 - several times as fast as read_text
-            return file.read().decode()
+        return procfs.read_bytes(path).decode()
     except OSError as error:
         if error.errno in _NO_PROCESSES:
             return ""
@@ -166,8 +170,8 @@ def _read(path: str) -> str:
 def _write(path: Path, text: str) -> bool:
     """Write to a cgroup's file; False if there is no such file or cgroup."""
     try:
-        with path.open("r+") as file:  # "w" would try to create a missing file, which the kernel refuses
-            file.write(text)
+        with path.open("r+b", buffering=0) as file:  # "w" would try to create a missing file, which the kernel refuses
+            file.write(text.encode())
     except OSError as error:
         if error.errno in _NO_PROCESSES:
             return False

@@ -214,15 +214,20 @@ def children(pid: int) -> Iterator[int]:
         yield from map(int, (read_file(f"{thread}/children") or b"").split())
 
 
+def read_bytes(path: Path | str) -> bytes:
+    """Return the content of a file. Raises OSError."""
+    # A file object needs twice as many system calls, each of which hands the interpreter to another thread.
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return b"".join(iter(partial(os.read, descriptor, READ_BYTES), b""))
+    finally:
+        os.close(descriptor)
+
+
 def read_file(path: str) -> bytes | None:
     """Return the content of a file in /proc; None if its process is gone or this user may not read it."""
-    # A file object needs twice as many system calls, each of which hands the interpreter to another thread.
     try:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            return b"".join(iter(partial(os.read, descriptor, READ_BYTES), b""))
-        finally:
-            os.close(descriptor)
+        return read_bytes(path)
     except (*GONE_ERRORS, PermissionError):
         return None
 

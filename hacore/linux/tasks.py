@@ -10,12 +10,14 @@ when a task starts:
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from functools import wraps
 from math import inf
 from queue import SimpleQueue
@@ -28,6 +30,27 @@ A = TypeVar("A")
 T = TypeVar("T", bound="Task")
 
 ErrorHandler = Callable[[BaseException], object]
+
+MIN_CROWD = 40
+"""This many threads share one core: passing the interpreter between cores would take longer than their work."""
+_ALL_CORES = os.sched_getaffinity(0)
+
+
+def use_all_cores() -> None:
+    """Let the calling thread, and the programs that it starts, use all cores of this process again."""
+    with suppress(OSError):
+        os.sched_setaffinity(0, _ALL_CORES)
+
+
+@contextmanager
+def _use_one_core() -> Iterator[None]:
+    """Keep the threads that are started during the block on the present core."""
+    with suppress(OSError, ValueError):
+        os.sched_setaffinity(0, {ctypes.CDLL(None).sched_getcpu()})
+    try:
+        yield
+    finally:
+        use_all_cores()
 
 
 class Task(threading.Thread):
@@ -47,9 +70,10 @@ class Task(threading.Thread):
         """Start the tasks, but call no function before all threads exist, so that they can :func:`share_calls`."""
         all_started = threading.Event()
         try:
-            for task in tasks:
-                task._may_begin = all_started
-                task.start()
+            with _use_one_core() if len(tasks) >= MIN_CROWD else nullcontext():
+                for task in tasks:
+                    task._may_begin = all_started
+                    task.start()
         finally:
             all_started.set()
 

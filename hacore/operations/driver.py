@@ -202,9 +202,14 @@ class ServiceDriver(ServiceType):
 
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
+    works_while_alive: ClassVar[bool] = False
+    """Whether :meth:`observe` finds no failure while the main process lives, so that it may be called rarely.
+
+    This is not inherited, because a subclass may observe more."""
 
     def __init_subclass__(cls) -> None:
         """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""
+        cls.works_while_alive = vars(cls).get("works_while_alive", False)
         capabilities = [it for it in ServiceDriver.__subclasses__() if it.__module__ == __name__ and it is not cls]
         for capability in capabilities:
             methods = {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__

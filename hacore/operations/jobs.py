@@ -55,6 +55,8 @@ class JobOperations:
         self._is_end_expected = job.follows_upgrade
         self.main_pids: list[int] = []
         """The main processes as of the last probe."""
+        self.is_self_reporting = False
+        """Whether the service can fail only by the exit of one of these processes."""
         self._processless: list[str] = []
         self.failure: ServiceError | None = None
         """Why the requested stop or move has failed."""
@@ -145,8 +147,11 @@ class JobOperations:
         return found
 
     def _observe(self, config: Config, context: Context) -> GroupJudgement:
-        found = self._open(config).observe(context)
+        service = self._open(config)
+        found = service.observe(context)
         self.main_pids = found.list_main_pids()
+        has_all_pids = len(self.main_pids) == len(service.parts)
+        self.is_self_reporting = has_all_pids and service.works_while_alive and not self._job.checks
         self._processless = [WHOLE if sid == self._sid else sid for sid in found.list_processless()]
         return found
 

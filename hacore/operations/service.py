@@ -89,6 +89,11 @@ class Service:
         """The parts of a group; none for other services."""
         return [part.sid for part in self.parts] if self.is_group else []
 
+    @property
+    def works_while_alive(self) -> bool:
+        """Whether the probe of each part depends only on its main process."""
+        return all(driver.works_while_alive for driver in self._drivers.values())
+
     def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
         """Yield the parts whose drivers are instances of the class ``capability``."""
         assert isinstance(capability, type)  # mypy accepts no abstract class for an argument of type[D]

@@ -335,7 +335,7 @@ class Timing:
 
     @property
     def search_s(self) -> float:
-        """The time between two searches of a node for second copies."""
+        """The time between two searches for second copies, and between two probes of a self-reporting service."""
         return CHECKS_PER_SEARCH * self.monitor_s
 
     def is_safe(self) -> bool:

@@ -430,6 +430,8 @@ class Outcome:
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
     copied_members: tuple[str, ...] = field(default=(), compare=False)
     """Of a search for second copies: the members of the group that it has found."""
+    is_self_reporting: bool = field(default=False, compare=False)
+    """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
 
 
 EXIT_NOTICE = "may_have_ended"

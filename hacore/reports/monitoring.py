@@ -51,6 +51,9 @@ class ExitWatcher:
                     poll.register(pidfds[-1], select.EPOLLIN)
             except ProcessLookupError:
                 self._give_notice(sid)
+            except (OSError, RuntimeError):  # otherwise the next call would take the service for watched
+                self._close(sid)
+                raise
 
     def forget(self, sid: str) -> None:
         """Stop watching the service."""

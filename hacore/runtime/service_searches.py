@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.daemons.assignments import MAX_WORKERS
+from hacore.daemons.assignments import MAX_PROBES
 from hacore.drivers.services import ServiceError, create_driver
 from hacore.drivers.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
 from hacore.evidence.verdicts import UNKNOWN, judge
@@ -64,7 +64,7 @@ class CopyFinder(CopySearch):
     def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
         super().__init__(workers)
         self.workers, self.shares_machine = workers, shares_machine
-        self._turns = threading.Semaphore(MAX_WORKERS)
+        self._turns = threading.Semaphore(MAX_PROBES)
         # Other outcomes wait for the next round, because each further round would write to the store.
         self._tasks = TaskRunner[Outcome](wake, lambda outcome: outcome.code not in {"absent", "unknown"})
 

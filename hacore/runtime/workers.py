@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
-from hacore.daemons.job_queue import is_check
+from hacore.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.daemons.worker import Worker, undetermined_outcome
 from hacore.drivers.services import ServiceError, describe_service
 from hacore.drivers.services.execution import OperationThread, await_turn, raise_if_cancelled
@@ -56,7 +55,7 @@ SLOW_START_S = 2.0
 
 
 class Workers(LocalHost):
-    """Starts workers and collects their outcomes. At most MAX_WORKERS checks probe at a time; the others wait.
+    """Starts workers and collects their outcomes. At most MAX_PROBES checks probe at a time; the others wait.
 
     The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
     called after each outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if
@@ -80,7 +79,7 @@ class Workers(LocalHost):
         self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self._silent: set[str] = set()
         """See :class:`JobOperations`."""
-        self._check_turns = threading.Semaphore(MAX_WORKERS)
+        self._check_turns = threading.Semaphore(MAX_PROBES)
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
@@ -183,6 +182,7 @@ class Workers(LocalHost):
         if outcome.code == "success" and job.state in {"started", "watch"}:
             with suppress(OSError, RuntimeError):  # the regular checks remain
                 self._exits.watch(job.sid, operations.main_pids)
+                outcome = replace(outcome, is_self_reporting=operations.is_self_reporting and not outcome.busy)
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
         self._member_events.pop(job.sid, None)

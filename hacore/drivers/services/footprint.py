@@ -10,6 +10,7 @@ import re
 import socket
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from pathlib import Path
 
 import msgspec
@@ -227,8 +228,7 @@ def _take_snapshot(began_s: float) -> Record:
 
 def _read(path: Path) -> Record | None:
     try:
-        with path.open("rb", buffering=0) as file:
-            record = msgspec.json.decode(file.read(), type=Record)
+        record = msgspec.json.decode(procfs.read_bytes(path), type=Record)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, msgspec.DecodeError) as problem:
@@ -258,7 +258,11 @@ _PASSIVE_SERVER = re.compile(r"/dev/log|(/var)?/run/(systemd/(journal|userdb|res
 
 def list_mounts() -> dict[SideEffect, bool]:
     """Return all mounts, each with whether it is routine: engines, logins and automounters make such mounts."""
-    mounts = procfs.read_mounts("self")
+    return dict(_classify_mounts(tuple(procfs.read_mounts("self"))))
+
+
+@lru_cache(1)  # its time is quadratic, and each start and stop needs it several times
+def _classify_mounts(mounts: tuple[procfs.Mount, ...]) -> dict[SideEffect, bool]:
     automatic = [mount.point for mount in mounts if mount.filesystem == "autofs"]
 
     def is_routine(mount: procfs.Mount) -> bool:

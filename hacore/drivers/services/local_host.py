@@ -22,6 +22,7 @@ from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
+from hacore.linux.procfs import read_bytes
 from hacore.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.operations.service import Service
@@ -68,7 +69,7 @@ class StartedConfigs(StartRecords):
         with suppress(KeyError):
             return self._unsaved[sid]
         try:
-            record = msgspec.json.decode(self.path(sid).read_bytes(), type=_Record)
+            record = msgspec.json.decode(read_bytes(self.path(sid)), type=_Record)
         except (FileNotFoundError, NotADirectoryError):
             return None
         except (OSError, ValueError, msgspec.DecodeError) as problem:

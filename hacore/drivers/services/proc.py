@@ -69,6 +69,9 @@ LOG_EXCERPT_BYTES = 500
 # The launcher inherits descriptors from here on; a spawn replaces those below.
 _FIRST_FD = 3
 
+# Ignored and blocked signals stay so across exec: the service must not inherit this daemon's settings.
+_RESET_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+
 # Children of this process that may have to be reaped. Global, because resources are created for each request.
 _children: set[int] = set()
 
@@ -111,6 +114,7 @@ class ProcessDriver(Inspectable, Packaged):
     )
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
+    works_while_alive = True
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -250,7 +254,7 @@ class ProcessDriver(Inspectable, Packaged):
     def _check_command(self, sid: str, settings: ProcSettings) -> None:
         """Check that the shell finds the command. Otherwise the shell itself would start, and the service would fail
         later."""
-        if not settings.shell_word or not Path(settings.directory).is_dir():
+        if settings.shell_word in {"", "exec"} or not Path(settings.directory).is_dir():
             return  # a missing directory is reported by the launch
         try:
             result = subprocess.run(
@@ -294,8 +298,6 @@ class ProcessDriver(Inspectable, Packaged):
         environment = self._variables(sid, settings) | processes.create_mark()
         launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
         launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
-        # Ignored and blocked signals stay so across exec: the service must not inherit this daemon's settings.
-        defaults = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
         return os.posix_spawn(
             sys.executable,
             [*launcher, *settings.words],
@@ -308,7 +310,7 @@ class ProcessDriver(Inspectable, Packaged):
                 (os.POSIX_SPAWN_DUP2, report, report),
             ],
             setsigmask=(),
-            setsigdef=defaults,
+            setsigdef=_RESET_SIGNALS,
         )
 
 
@@ -374,9 +376,12 @@ def _failure_reason(settings: ProcSettings, report: bytes) -> str:
 @share_calls
 def _reap() -> None:
     """Reap the services that this process has started and that have exited."""
-    with suppress(ChildProcessError):
-        if not os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            return  # saves a call per service
+    with suppress(ChildProcessError):  # this saves a call per service, unless another child of this process has exited
+        while (exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and exited.si_pid in _children:
+            _children.discard(exited.si_pid)
+            os.waitpid(exited.si_pid, os.WNOHANG)
+        if not exited:
+            return
     for pid in list(_children):
         try:
             reaped, _ = os.waitpid(pid, os.WNOHANG)

@@ -69,7 +69,7 @@ class ServiceProcesses:
     def read_mark(self) -> dict[str, str]:
         """Return the environment variable that marks the service's processes; empty if there can be none."""
         try:
-            word = self.file(".mark").read_text()
+            word = procfs.read_bytes(self.file(".mark")).decode()
         except (FileNotFoundError, NotADirectoryError):
             return {}
         return {MARK_VARIABLE: f"{self.home}/{self.sid}/{word}"}
@@ -255,7 +255,7 @@ def _main_process(path: Path) -> tuple[int, int]:
     """Return pid and start time of the main process started last in this boot, or _NO_PROCESS. See
     launch.write_pid_record."""
     with suppress(FileNotFoundError, NotADirectoryError, ValueError):
-        pid, start_ticks, boot = path.read_text().split()
+        pid, start_ticks, boot = procfs.read_bytes(path).decode().split()
         if boot == boot_id():
             return int(pid), int(start_ticks)
     return _NO_PROCESS

@@ -11,15 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-import msgspec
-
-from hacore.daemons.job_queue import is_check, is_start
 from hacore.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.documents.validation import valid_value
 from hacore.protocol.catalog import TABLES
 from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.protocol.properties import CLIENT_CONFORMANCE, ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS, TABLE_CONFORMANCE
-from hacore.protocol.requests import Job, Purpose
+from hacore.protocol.requests import Purpose
 from hacore.protocol.table import FactSource, Row, Table
 from hacore.protocol.tables import HEARTBEAT
 from hacore.protocol.tables.copy_table import COPY, STOP_COPY
@@ -259,10 +256,6 @@ SILENT_ROWS = frozenset({"crm.wait.depart", "crm.standby.depart"})
 """Rows whose round may end without a heartbeat."""
 
 
-def _can_be_batched(job: Job) -> bool:
-    return is_check(job) or is_start(job)
-
-
 class TableChecker:
     """Checks the rows and effects of one state machine: a daemon, or one of its workers."""
 
@@ -279,13 +272,13 @@ class TableChecker:
         self.may_lack_row = not from_start
         """Whether the row of the next effect may be among lines that were lost."""
         self.may_spawn_more = False
-        """Whether the last line has spawned a check or a start. The same row may then spawn further ones."""
+        """Whether the last line has spawned a job that is no live move. The same row may then spawn further ones."""
 
     def check_line(self, line: Line) -> Iterator[TraceProblem]:
         """Check the next line of this state machine."""
         is_in_batch = self.may_spawn_more
         if line.fields.keys().isdisjoint({"event", "begin"}):  # drivers emit events, and files are rotated, at any time
-            self.may_spawn_more = line.request == "Spawn" and _can_be_batched(msgspec.convert(line.fields["job"], Job))
+            self.may_spawn_more = line.request == "Spawn" and line.fields["job"]["state"] != "migrate"
         if line.row:
             self.may_lack_row = False
             yield from self._check_row(line)

@@ -7,10 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from hacore.api.control import plan_command
-from hacore.daemons.assignments import MAX_WORKERS
 from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
-from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, Settings, dump
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import find_conditions
 from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
@@ -96,7 +95,7 @@ def test_stop_does_not_wait_for_a_move(stop: Callable[[MovingCluster], None]) ->
 
 
 def test_stop_does_not_wait_for_the_moves_of_other_services() -> None:
-    cluster, others = MovingCluster(VM), [f"vm:{number}" for number in range(1, MAX_WORKERS)]
+    cluster, others = MovingCluster(VM), [f"vm:{number}" for number in range(1, Settings().max_workers)]
     cluster.add(*others, "vm:last")
     cluster.stall(DRAIN, *others)
     cluster.operator.give_command("stop vm:last 5")

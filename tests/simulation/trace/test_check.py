@@ -49,10 +49,10 @@ def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
 
 @pytest.mark.thorough
 @untraced
-def test_one_row_may_spawn_many_checks_or_starts_but_no_other_jobs() -> None:
+def test_one_row_may_spawn_many_jobs_but_no_live_moves() -> None:
     sim = Simulator(1)
     traces = record_in_memory(sim)
-    sim.start_cluster({f"ct:{number}": "n1" for number in range(100)})
+    sim.start_cluster({f"proc:{number}": "n1" for number in range(100)})
     sim.run(20)
     assert check_merged(traces, merge_traces(traces)).problems == ()
     (lrm,) = traces.by_daemon["n1", "lrm"]

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.assignments import MAX_WORKERS
+from hacore.daemons.assignments import MAX_PROBES
 from hacore.linux import procfs
 from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, Health, Job, Outcome, Spawn
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
@@ -108,11 +108,11 @@ def test_hanging_check_delays_nothing_and_is_ended(node: Node, end: str) -> None
 
 @pytest.mark.slow
 def test_slow_stops_of_broken_services_do_not_delay_other_checks(node: Node) -> None:
-    for number in range(MAX_WORKERS):
+    for number in range(MAX_PROBES):
         node.write(f"monitor-s{number}", 1)
         node.write(f"hang-stop-s{number}", "")
         node.workers.spawn(Spawn(Job("1", f"ocf:s{number}", "watch", CONFIG["db"])))
-    assert becomes_true(lambda: (node.home / "calls").exists() and node.calls().count("stop") == MAX_WORKERS)
+    assert becomes_true(lambda: (node.home / "calls").exists() and node.calls().count("stop") == MAX_PROBES)
     node.set_running("db")
     assert run(node, "watch", CONFIG["db"], "ocf:db").sid == "ocf:db"
 

@@ -10,10 +10,13 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.daemons.assignments import MAX_WORKERS
+from hacore.daemons.assignments import MAX_PROBES
 from hacore.drivers.services import local_host, split_config
+from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.footprint import Footprint
+from hacore.drivers.services.proc import ProcessDriver
 from hacore.linux.process_search import find_process
+from hacore.linux.tasks import MIN_CROWD, Task
 from hacore.operations import jobs
 from hacore.operations.driver import with_timeouts_of
 from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
@@ -209,6 +212,41 @@ def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives
     assert (run("watch"), find_process(child)) == ("down", None)
 
 
+def test_only_a_watched_process_without_a_health_check_is_self_reporting(node: WorkerNode) -> None:
+    def is_self_reporting(state: str, **more: Any) -> bool:
+        node.workers.spawn(Spawn(Job("1", "proc:it", state, {"command": "exec sleep 1000"}, **more)))
+        assert becomes_true(lambda: not node.workers.list_jobs())
+        (outcome,) = (it for it in node.workers.collect_outcomes(CollectOutcomes()) if it.code == "success")
+        return outcome.is_self_reporting
+
+    with patch("hacore.reports.monitoring.open_pidfd", side_effect=OSError("too many open files")):
+        assert not is_self_reporting("started")
+        assert not is_self_reporting("watch")
+    assert is_self_reporting("watch")
+    assert not is_self_reporting("watch", checks={"": {"command": "true"}})
+    assert not is_self_reporting("request_stop")
+
+
+def test_subclass_of_a_self_reporting_driver_is_probed_regularly() -> None:
+    class Extended(ProcessDriver):
+        """A plug-in that may observe more than the main process."""
+
+    assert ProcessDriver.works_while_alive
+    assert not Extended.works_while_alive
+
+
+def test_programs_of_a_crowd_of_threads_may_use_all_cores() -> None:
+    cores, seen = os.sched_getaffinity(0), []
+
+    def count_cores() -> None:
+        seen.append((len(os.sched_getaffinity(0)), int(helper_process.run(SID, ["nproc"], 60).output)))
+
+    tasks = [Task("count", count_cores), *(Task("idle", list) for _ in range(MIN_CROWD))]
+    Task.start_together(tasks)
+    tasks[0].join()
+    assert (seen, os.sched_getaffinity(0)) == ([(1, len(cores))], cores)
+
+
 def test_monitor_that_hangs_shows_no_end_without_a_stop_by_the_same_worker(node: WorkerNode) -> None:
     def run(state: str) -> tuple[str, int]:
         (node.directory / "asked").write_text("")
@@ -338,12 +376,12 @@ def test_start_does_not_wait_for_checks(node: WorkerNode) -> None:
     agent.chmod(0o755)
     with gate.open("w") as closed:
         fcntl.flock(closed, fcntl.LOCK_EX)
-        for number in range(2 * MAX_WORKERS):
+        for number in range(2 * MAX_PROBES):
             node.workers.spawn(Spawn(Job(str(number), f"ocf:s{number}", "watch", {"agent": "test:slow"})))
-        assert becomes_true(lambda: len(gate.read_text()) >= MAX_WORKERS)
+        assert becomes_true(lambda: len(gate.read_text()) >= MAX_PROBES)
         assert node.run_job("started", 7) == "success"
-        assert len(gate.read_text()) == MAX_WORKERS
-    assert becomes_true(lambda: len(node.workers.peek_outcomes()) == 2 * MAX_WORKERS)
+        assert len(gate.read_text()) == MAX_PROBES
+    assert becomes_true(lambda: len(node.workers.peek_outcomes()) == 2 * MAX_PROBES)
 
 
 def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNode) -> None:

@@ -1,19 +1,21 @@
 """Jobs run once per request, the longest waiting first, with a limit on workers, and no outcome is lost."""
 
+from collections import Counter
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.assignments import MAX_WORKERS, NodeDuties
+from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.second_copies import PresenceChecks
 from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Job, Outcome, Problem, Purpose
+from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem, Purpose
 
 MONITOR_S = 5.0
+MAX_WORKERS = Settings().max_workers
 
 
 class QueueHarness:
@@ -29,6 +31,8 @@ class QueueHarness:
         self.max_restart = 1
         self.version = self.restart_version = 0
         self.now_s = 100.0
+        self.settings = Settings(light_types="")
+        self.options: dict[str, Any] = {}
 
     @property
     def duties(self) -> NodeDuties:
@@ -36,11 +40,12 @@ class QueueHarness:
             "max_restart": self.max_restart,
             "version": self.version,
             "restart_version": self.restart_version,
+            **self.options,
         }
         resources = {sid: Resource(record.node, **options) for sid, record in self.records.items()}
         status = Status(services=self.records)
         lrm_status = LrmStatus("active", 0, self.published, self.versions, self.exits, self.problems)
-        return NodeDuties("n1", status, resources, lrm_status, Settings())
+        return NodeDuties("n1", status, resources, lrm_status, self.settings)
 
     def next_sid(self) -> str:
         """The service whose job is next, "" if there is none."""
@@ -141,23 +146,75 @@ def test_checks_of_many_services_need_one_round() -> None:
     assert not node.queue.find_routine_checks(node.duties)
 
 
-@pytest.mark.parametrize(("state", "count"), [("started", 20), ("request_stop", MAX_WORKERS)])
-def test_only_starts_get_more_workers_with_many_services(state: str, count: int) -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", state, str(number)) for number in range(333)})
+@pytest.mark.parametrize(
+    ("state", "settings", "memory", "count"),
+    [
+        ("started", Settings(), "", 32),
+        ("started", Settings(), "0", 32),
+        ("request_stop", Settings(), "", 32),
+        ("started", Settings(max_light_workers=1), "", 1),
+        ("started", Settings(light_types="unit, proc"), "", 32),
+        ("started", Settings(light_types="unit,process"), "", 4),
+        ("started", Settings(), "1G", 4),
+        ("started", Settings(max_workers=2), "1G", 2),
+        ("migrate", Settings(), "", 4),
+    ],
+)
+def test_light_and_heavy_jobs_have_their_own_limits(state: str, settings: Settings, memory: str, count: int) -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", state, str(number), target="n1") for number in range(40)})
+    node.settings, node.options = settings, {"memory": memory}
     assert len(list(iter(node.spawn, ""))) == count
 
 
-def test_many_starts_do_not_starve_a_stop() -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 433)})
-    running = list(iter(node.spawn, ""))
-    node.records["proc:s0"] = make_record("n1", "request_stop", "stop")
-    node.end(f"proc:s{running[0]}", "success")
-    assert node.spawn() == ""
+@pytest.mark.parametrize("stop", [False, True])
+def test_light_jobs_and_guests_do_not_starve_each_other(stop: bool) -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(40)})
+    node.records |= {f"vm:{number}": make_record("n1", "started", str(number)) for number in range(100, 110)}
+    node.settings = Settings()
+    while node.spawn(stop=stop):
+        pass
+    assert Counter(sid.partition(":")[0] for sid in node.queue.workers.running) == {"proc": 32, "vm": 4}
+
+
+def test_heavy_jobs_are_spawned_one_per_read() -> None:
+    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(10)})
+    node.next_sid()
+    node.queue.choose_ready_job(node.duties)
+    assert node.queue.further_jobs == []
+
+
+SELF_REPORTING = Outcome("7", "proc:a", "success", is_self_reporting=True)
+NOTICE = Outcome("", "proc:a", EXIT_NOTICE)
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "options", "interval_s"),
+    [
+        ((SELF_REPORTING,), {}, Timing(monitor_s=MONITOR_S).search_s),
+        ((Outcome("7", "proc:a", "success"),), {}, MONITOR_S),
+        ((SELF_REPORTING, NOTICE), {}, MONITOR_S),
+        ((NOTICE, SELF_REPORTING), {}, MONITOR_S),
+        ((SELF_REPORTING,), {"health": {"command": "true"}}, MONITOR_S),
+        ((SELF_REPORTING,), {"member_health": {"db": {"command": "true"}}}, MONITOR_S),
+    ],
+)
+def test_service_is_probed_rarely_only_while_its_exit_would_be_noticed(
+    outcomes: tuple[Outcome, ...], options: dict[str, Any], interval_s: float
+) -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.run("proc:a", "success")
+    node.queue.record_outcomes((NOTICE, NOTICE), node.duties, node.now_s)  # further ones cause no early check
+    node.spawn()
+    node.queue.record_outcomes(outcomes, node.duties, node.now_s)
+    began_s, node.options = node.now_s, options
+    node.wait_for_job()
+    assert node.now_s - began_s == interval_s
 
 
 def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
     node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 260)})
     node.records["proc:s102"] = make_record("n1", "started", "102", failed_cycles=3)
+    node.settings = Settings(max_light_workers=10)
     node.spawn()
     node.next_sid()
     node.queue.choose_ready_job(node.duties)
@@ -167,7 +224,9 @@ def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
 def test_repeated_presence_checks_do_not_starve_first_ones() -> None:
     checks, jobs = PresenceChecks(MONITOR_S), [Job(str(number), f"proc:s{number}", "new", {}) for number in range(12)]
     for now_s in (0.0, 10.0, 20.0):
-        checks.record([Outcome(job.request_id, job.sid, "absent") for job in checks.select(jobs, (), now_s)], now_s)
+        due = checks.select(jobs, (), QueueHarness().duties, now_s)
+        assert len(due) == MAX_WORKERS
+        checks.record([Outcome(job.request_id, job.sid, "absent") for job in due], now_s)
     assert len(checks.answers) == len(jobs)
 
 

@@ -24,6 +24,7 @@ from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
+from hacore.linux.tasks import use_all_cores
 from hacore.operations.driver import ServiceError
 
 SIGNAL_WAIT_S = 0.3
@@ -172,6 +173,7 @@ def run(
     may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
+    use_all_cores()
     operation = current_operation()
     mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:

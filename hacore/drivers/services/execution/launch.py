@@ -17,8 +17,8 @@ After an upgrade of the package, running daemons of the previous release start t
 
 from __future__ import annotations
 
+import _signal as signal  # type: ignore[import-not-found] # the module signal imports enum, which takes longer
 import os
-import signal
 import sys
 from itertools import pairwise
 

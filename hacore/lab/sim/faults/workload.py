@@ -62,6 +62,9 @@ SETTING_VALUES: Mapping[str, Sequence[Any]] = {
     "rebalance_margin": (0.05, 0.3),
     "hang_limit_s": (20.0, 40.0),
     "memory_ratio": (0.75, 1.5),
+    "max_workers": (2, 8),
+    "max_light_workers": (2, 64),
+    "light_types": ("", "proc,ct,vm"),
 }
 """The values to draw from, for each setting that is neither a flag nor a choice."""
 NODE_SIZES_GIB = (6, 8, 12, 16)
