@@ -146,7 +146,7 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from check_registration(directory, node, seen)
     yield from _report_conditions(_add_own_prerequisites(directory, node, view), OWN_FINDINGS)
     yield from _check_timing(directory, view, took_s)
-    yield from _check_isolation(seen, node)
+    yield from _check_isolation(view, node)
     yield from _check_peers(directory, seen)
     yield from _check_services(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
@@ -174,7 +174,7 @@ def check_local_cluster(directory: Path) -> Iterator[Finding]:
     if local:
         yield from _check_local_nodes(directory, view, local)
     for node in members_of(view.snapshot):
-        yield from _check_isolation(view.snapshot, node)
+        yield from _check_isolation(view, node)
 
 
 def _check_local_nodes(directory: Path, view: ClusterView, local: LocalPower) -> Iterator[Finding]:
@@ -256,12 +256,16 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Finding:
     return ok("latency", text)
 
 
-def _check_isolation(snapshot: Snapshot, node: str) -> Iterator[Finding]:
+def _check_isolation(view: ClusterView, node: str) -> Iterator[Finding]:
     """Report whether the node is reset if it is isolated, as its LRM has found."""
-    forecast, report = forecast_reset(snapshot, node), CONTAINMENT_REPORT.read(snapshot, node)
+    forecast, report = forecast_reset(view.snapshot, node), CONTAINMENT_REPORT.read(view.snapshot, node)
     if report and report.storage:
         yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
-    if forecast.undeclared or not forecast.reasons:
+    if not forecast.reasons and forecast.kill_s > view.timing.kill_s:
+        times = f"about {forecast.kill_s:.1f} s to kill its services, but kill_s is {view.timing.kill_s:.1f}"
+        fix = "spread the services, or raise watchdog_s; see hacore timing --set watchdog_s=..."
+        yield warn(Code.KILL_TOO_SLOW, f"{node} may be reset if it is isolated: it needs {times}", fix)
+    elif forecast.undeclared or not forecast.reasons:
         yield ok("isolation", f"{node} {forecast.describe()[0]}")
     if len(forecast.candidates) == len(forecast.reasons):  # otherwise the node would be reset all the same
         for sid in forecast.candidates:

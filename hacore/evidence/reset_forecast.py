@@ -15,6 +15,9 @@ from hacore.evidence.observations import Unknown
 from hacore.evidence.reset import Declaration, abbreviate, find_reset_reasons
 from hacore.protocol.requests import Snapshot
 
+KILL_PER_SERVICE_S = 0.007
+"""The time to examine and kill a small process, and to verify its end, with a margin: see `make benchmark-speed`."""
+
 
 @dataclass(frozen=True)
 class ResetForecast:
@@ -28,6 +31,8 @@ class ResetForecast:
     """The services of ``reasons`` that are not declared safe to kill."""
     candidates: Sequence[str] = ()
     """The undeclared services whose declaration no finding would veto."""
+    kill_s: float = 0.0
+    """The time that the kill of its services needs, if all are small processes."""
 
     @property
     def vetoes(self) -> dict[str, str]:
@@ -75,6 +80,7 @@ def forecast_reset(snapshot: Snapshot, node: str) -> ResetForecast:
         unchecked=[sid for sid in doubtful if sid not in vetoed],
         undeclared=undeclared,
         candidates=[sid for sid in undeclared if sid not in doubtful],
+        kill_s=KILL_PER_SERVICE_S * len(declarations),
     )
 
 
