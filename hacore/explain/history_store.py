@@ -32,7 +32,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.validation import valid_value
 from hacore.drivers.stores import Store, StoreError
-from hacore.drivers.stores.encoding import encode_value
+from hacore.drivers.stores.encoding import count_bytes
 from hacore.errors import StoreUnavailableError
 from hacore.explain.cluster_history import (
     CHANGES,
@@ -104,7 +104,7 @@ def _parse(value: JSON) -> tuple[list[Entry], float]:
 
 def _dump_bounded(key: str, entries: Sequence[Entry], dropped_until_s: float) -> JSON:
     values = msgspec.json.decode(msgspec.json.encode(entries))
-    dropped = select_dropped(entries, [len(encode_value(key, value)) + 1 for value in values], MAX_BYTES[key])
+    dropped = select_dropped(entries, [count_bytes(value) + 1 for value in values], MAX_BYTES[key])
     return {
         "entries": [value for index, value in enumerate(values) if index not in dropped],
         "dropped_until_s": max([dropped_until_s, *(entries[index].at_s for index in dropped)]),

@@ -45,6 +45,10 @@ from hacore.protocol.requests import Committed, Job, Problem
 
 T = TypeVar("T")
 
+SLOW_COLLECTION_S = 0.05
+REST_FACTOR, MAX_REST_S = 10, 5.0
+"""After a slow collection, the next waits for this multiple of its duration, so that it does not delay many starts."""
+
 
 class Collector(ABC, Generic[T]):
     """Declares when and how a node collects one of its reports. Only :meth:`collect` may block."""
@@ -82,11 +86,12 @@ class ReportPublisher(Generic[T]):
         self._published: T | None = None
         """The report that the store has confirmed."""
         self._last_problem = ""
+        self._rest_until_s = 0.0
 
     def observe(self, duties: NodeDuties) -> None:
         """Begin an update if one is due. Does not wait."""
         self._duties = duties
-        if not self._collector.is_needed(duties, self._published):
+        if now_s() < self._rest_until_s or not self._collector.is_needed(duties, self._published):
             return
         if self._collected is not None and self._collector.is_outdated(self._collected, duties):
             self._task.start()
@@ -98,8 +103,10 @@ class ReportPublisher(Generic[T]):
         duties = self._collected = self._duties
         assert duties is not None
         key = self._collector.report.key(duties.node)
+        began_s = now_s()
         try:
             report = self._collector.collect(duties)
+            self._rest_after(now_s() - began_s)
             if report is None:
                 return
             if self._published is None or self._collector.is_worth_writing(report, self._published):
@@ -110,6 +117,10 @@ class ReportPublisher(Generic[T]):
             if repr(problem) != self._last_problem:
                 self._last_problem = repr(problem)
                 self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
+
+    def _rest_after(self, took_s: float) -> None:
+        if took_s >= SLOW_COLLECTION_S:
+            self._rest_until_s = now_s() + min(REST_FACTOR * took_s, MAX_REST_S)
 
     def _write(self, key: str, report: T) -> None:
         document = json.loads(json.dumps(dump(report)))  # stores accept no tuples
@@ -260,9 +271,10 @@ UPGRADE_PAUSE_S = 5.0
 def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, Lack | str]:
     """Return why this node cannot start services, by service."""
     missing: dict[str, Lack | str] = {}
+    host = LocalHost(home, node)
     for sid, config in configs.items():
         try:
-            if lack := _find_lack(open_service(sid, config, home, node)):
+            if lack := _find_lack(Service(host, sid, config)):
                 missing[sid] = lack
         except Exception as problem:  # one driver must not prevent the checks of others
             missing[sid] = make_problem(problem).reason
@@ -312,7 +324,7 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
         return bool(duties.resources)
 
     def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
-        return _list_configs(collected) != _list_configs(duties)
+        return duties is not collected and _list_configs(collected) != _list_configs(duties)
 
     def collect(self, duties: NodeDuties) -> dict[str, Lack | str]:
         began_s, configs = now_s(), _list_configs(duties)

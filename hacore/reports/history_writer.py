@@ -33,6 +33,8 @@ BURST_WRITES, WRITE_INTERVAL_S = 60, 60.0
 """After a burst of writes, a document is written once per interval, so that a crash loop does not wear out disks."""
 RETRY_S = 2.0
 """The pause after a call without an answer. An unused connection is closed after the same time."""
+PAUSE_FACTOR, MAX_PAUSE_S = 20, 0.5
+"""After a write, entries accumulate for this multiple of its processor time, because each write has all entries."""
 FLUSH_TIMEOUT_S = 1.0
 """How long a daemon's exit waits for pending entries."""
 
@@ -77,7 +79,10 @@ class HistoryWriter:
             self._wake.clear()
             is_last_turn = self._is_finishing
             try:
+                began_s = time.thread_time()
                 has_written = self._write_due_documents()
+                if has_written and not self._is_finishing:
+                    time.sleep(min(PAUSE_FACTOR * (time.thread_time() - began_s), MAX_PAUSE_S))
                 if is_last_turn or not (has_written or is_woken):
                     self._disconnect()
             except StoreUnavailableError:  # the daemon reports outages

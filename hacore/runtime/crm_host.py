@@ -29,6 +29,7 @@ from hacore.linux.own_process import own_command
 from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.manager.node_lifecycle import TimingChange
 from hacore.protocol.durations import Timing, TimingError
+from hacore.protocol.locks import Lock
 from hacore.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Read, Snapshot
 from hacore.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.runtime.lease_messages import LeaseServer
@@ -37,6 +38,8 @@ MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0
 MAX_ON_AGE_S = 2 * MONITOR_INTERVAL_S + MONITOR_TIMEOUT_S
 """For how long a report of "on" counts: long enough for one query to fail."""
+GATHER_S = 1.0
+"""For how long a CRM that is not needed as master lets changes of the documents accumulate."""
 
 
 def run_crm(directory: Path, node: str, init_pid: int = 0) -> None:
@@ -68,6 +71,11 @@ class CrmHost(DaemonHost[Crm]):
         self.fencing.monitor_devices(self.daemon.node, snapshot)
         if self.timing_watch:
             self.timing_watch.observe(snapshot)
+
+    def follow_round(self) -> None:
+        master = Lock.from_document(self.daemon.mastership.lock).owner
+        is_standby = master != self.daemon.node and master in self.daemon.watch.observations.online
+        self.gather_until_s = now_s() + GATHER_S if is_standby and not self.daemon.signals else 0.0
 
 
 class DeviceMonitor:

@@ -133,6 +133,8 @@ class DaemonHost(ABC, Generic[D]):
         self.instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, daemon.node).instance
         self.wake = threading.Event()
         self.current_sleep: Sleep | None = None
+        self.gather_until_s = 0.0
+        """Until then, no change of a document ends the sleep."""
         self.signals = SignalInbox(self.wake)
         self.store = self.connect(self.check_sleep)
         self.store_health = StoreHealth(daemon.timing, self.emit)
@@ -166,7 +168,7 @@ class DaemonHost(ABC, Generic[D]):
 
     def has_news(self, sleep: Sleep) -> bool:
         """Whether something has happened that ends the sleep."""
-        return self.store.has_changed(sleep.since, sleep.wake_on)
+        return now_s() >= self.gather_until_s and self.store.has_changed(sleep.since, sleep.wake_on)
 
     def connect(self, on_change: Callable[[], None] = lambda: None) -> NodeStore:
         """Open a connection to the store with the daemon's timeouts, and bind it to the node's registration."""
@@ -204,6 +206,8 @@ class DaemonHost(ABC, Generic[D]):
             until_s = min(until_s, began_s + time_to_turn_s(self.daemon, began_s, time_of_day_s()))
         poll_interval_s = inf if self.config.store.reports_changes else POLL_INTERVAL_S
         while (left_s := until_s - now_s()) > 0 and self.signals.pending == self.signals.delivered:
+            if (gathering_s := self.gather_until_s - now_s()) > 0:
+                left_s = min(left_s, gathering_s)
             self.check_sleep()
             if self.wake.wait(min(poll_interval_s, left_s)):
                 break

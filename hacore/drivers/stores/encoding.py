@@ -53,6 +53,11 @@ def encode_value(key: str, value: JSON) -> str:
     return text
 
 
+def count_bytes(value: JSON) -> int:
+    """Return the length of :func:`encode_value`, without its checks."""
+    return len(_encode(value))
+
+
 def _map_texts(value: JSON, place: tuple[object, ...], change: Callable[[str, tuple[object, ...]], str]) -> JSON:
     """Return the value with all its texts replaced by the result of ``change``, which also gets their places."""
     if isinstance(value, str):
