@@ -55,12 +55,13 @@ def finish(process: subprocess.Popen[str], code: int | None = 0) -> str:
 
 
 class Lab:
-    """Three nodes in ``path``, which are off until :meth:`start`."""
+    """Nodes in ``path``, which are off until :meth:`start`."""
 
-    def __init__(self, path: Path) -> None:
-        self.path, self.machines = path, LabMachines(path, len(NODES))
-        self.world = World({name: Node() for name in NODES}, {})
-        self._repairs = {name: ExitStack() for name in NODES}
+    def __init__(self, path: Path, node_count: int = len(NODES)) -> None:
+        self.path, self.machines = path, LabMachines(path, node_count)
+        self.nodes = self.machines.nodes
+        self.world = World({name: Node() for name in self.nodes}, {})
+        self._repairs = {name: ExitStack() for name in self.nodes}
         self._began_s = time.monotonic()
         self._settled_runs: list[Run] = []
         # These two collect what has happened since the cluster has last settled.
@@ -108,7 +109,7 @@ class Lab:
 
     def spawn(self, command: str, node: str = "") -> subprocess.Popen[str]:
         """Start a command of hacore, by default on the first node that has not failed."""
-        node = node or next((name for name in NODES if not self.world.nodes[name].has_failed), NODES[0])
+        node = node or next((name for name in self.nodes if not self.world.nodes[name].has_failed), self.nodes[0])
         return self.machines.spawn(node, *hacore_command(self.machines.config_dir(node), *command.split()))
 
     def run(self, command: str, node: str = "", code: int | None = 0) -> str:
@@ -190,7 +191,7 @@ class Lab:
 
     def _drop_packets(self, node: str, incoming: str, outgoing: str) -> None:
         self._add_fault(node, Fault.NO_STORE)
-        nft = [*self.machines.net.command_prefix(NODES.index(node)), "nft"]
+        nft = [*self.machines.net.command_prefix(self.nodes.index(node)), "nft"]
         for hook, match in {"input": incoming, "output": outgoing}.items():
             chain = f"chain {hook} {{ type filter hook {hook} priority 0; {match} drop; }}"
             subprocess.run([*nft, f"table inet lab {{ {chain}; }}"], check=True)
@@ -224,7 +225,7 @@ class Lab:
         """Keep all members of etcd down, which is no reason to stop a service."""
         flag = self.path / "flags/no-etcd"
         flag.touch()
-        for node in NODES:
+        for node in self.machines.members:
             self._run_shell(node, "kill -KILL $(cat /run/etcd.pid)")
         yield
         flag.unlink()
@@ -307,7 +308,7 @@ class Lab:
         self._settled_runs = self._wait(find_violations)
         self._allowed_stops, self._fault_count = checker.find_allowed_stops(self.world), 0
         self._log(f"settled: { ({sid: self.locate(sid) for sid in self.world.services}) }")
-        for node in NODES:
+        for node in self.nodes:
             crash = re.search("Traceback|round_interrupted", log := self.machines.read_log(node))
             assert not crash, f"a daemon on {node} has crashed: {log[crash.start() :][:3000]}"
 

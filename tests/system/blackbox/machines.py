@@ -26,7 +26,7 @@ class LabMachines(NamespaceCluster):
 
     def __init__(self, path: Path, node_count: int) -> None:
         super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
-        self._path, self._cgroup, self._mounts = path, f"blackbox-{uuid.uuid4().hex}", ExitStack()
+        self._path, self._cgroup, self._mounts = path, f"hacore-test-{uuid.uuid4().hex}", ExitStack()
         self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
         for name in ("flags", "locks", "ocf/resource.d/lab"):
             (path / name).mkdir(parents=True)
@@ -65,7 +65,8 @@ class LabMachines(NamespaceCluster):
         return (super().home(node) / "console.log").read_text(errors="replace")
 
     def _boot_command(self, node: str) -> list[str]:
-        commands = self._etcd_command(self.nodes.index(node), node), hacore_command(self.config_dir(node), "node")
+        etcd = self._etcd_command(self.nodes.index(node), node) if node in self.members else ["sleep", "infinity"]
+        commands = etcd, hacore_command(self.config_dir(node), "node")
         boot = [str(SCRIPTS / "boot.sh"), node, self._cgroup, *map(shlex.join, commands)]
         return [*self._environment, "unshare", "--uts", "--cgroup", *boot]
 
