@@ -28,9 +28,9 @@ def main() -> None:
         times = start_and_isolate(cluster, count)
         print(f"start of {count} services: {times.start_s:.1f} s")
         print(f"idle LRM: {times.idle_cores:.0%} of a core")
-        print(f"kill on the isolated node: {times.kill_s:.2f} s of {allowed_s:.2f} s")
+        print(f"kill on the isolated node: {times.isolation.kill_s:.2f} s of {allowed_s:.2f} s")
         print(f"resets: {len(cluster.hardware_events('watchdog_reset'))}")
-        print(f"failover: {times.failover_s:.1f} s", flush=True)
+        print(f"failover: {times.isolation.failover_s:.1f} s", flush=True)
 
 
 if __name__ == "__main__":

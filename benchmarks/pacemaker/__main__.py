@@ -1,4 +1,4 @@
-"""Compare this build with an older one and Pacemaker: tolerance of faults, failover, restart, and idle cost.
+"""Compare this build with an older one and Pacemaker: faults, failover, idle cost, and planned operations.
 
 All systems get the same three machines in namespaces, with an emulated watchdog and a service that detects a double
 run. docs/comparison.md describes the set-up. Pacemaker is installed into ~/.cache/hacore on first use.
@@ -47,7 +47,8 @@ class Benchmark:
         exclusive: dict[tuple[str, str], list[Cell]] = {}
         for trial, system in cells:
             if TRIALS[trial].is_exclusive:
-                exclusive.setdefault((system, str(TRIALS[trial].options)), []).append((trial, system))
+                kind = trial if TRIALS[trial].needs_own_cluster else str(TRIALS[trial].options)
+                exclusive.setdefault((system, kind), []).append((trial, system))
         for group in exclusive.values():
             self._measure(group)
         with ThreadPoolExecutor(job_count) as pool:
@@ -108,10 +109,11 @@ class Benchmark:
 
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    usual = [name for name, trial in TRIALS.items() if not trial.needs_own_cluster]
     parser.add_argument("--old", metavar="REVISION", help="also measure this git revision")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, help="default: all; old only with --old")
-    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=list(TRIALS), help="default: all")
-    parser.add_argument("--runs", type=int, default=10, help="per row and system, except idle and scale; default: 10")
+    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all with few services")
+    parser.add_argument("--runs", type=int, default=10, help="of each fault, per system; default: 10")
     parser.add_argument("--jobs", type=int, default=2, help="clusters at once, in rows that allow it; default: 2")
     parser.add_argument("--json", action="store_true", help="print one line of JSON per row, with all runs")
     options = parser.parse_args()

@@ -7,12 +7,17 @@ import re
 import shlex
 import subprocess
 import urllib.request
+import uuid
+from collections.abc import Mapping
+from functools import cached_property
+from itertools import cycle
 from pathlib import Path
 from typing import TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
 from hacore.lab.local import overlap_detector
+from hacore.linux.control_group import ControlGroup, find_cgroup
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 
@@ -41,7 +46,36 @@ nodelist {{
 """
 
 
-class HacoreCluster(NamespaceCluster):
+def _describe_resource(sid: str, command: str) -> str:
+    """Return Pacemaker's configuration of a service, which moves only for a constraint or a fault."""
+    name = sid.removeprefix("proc:")
+    return f"""<primitive id="{name}" class="ocf" provider="benchmark" type="command">
+        <instance_attributes id="{name}-a"><nvpair id="{name}-c" name="command" value={quoteattr(command)}/>
+        </instance_attributes>
+        <meta_attributes id="{name}-t"><nvpair id="{name}-s" name="resource-stickiness" value="1"/></meta_attributes>
+        <operations><op id="{name}-m" name="monitor" interval="{MONITOR_S}s"/></operations>
+    </primitive>"""
+
+
+class MachinesWithCgroups(NamespaceMachines):
+    """Machines that each have a control group, below which they can create others."""
+
+    @cached_property
+    def _cgroup(self) -> str:
+        return f"hacore-test-{uuid.uuid4().hex}"
+
+    def _boot_prefix(self, node: str) -> list[str]:
+        return ["unshare", "--cgroup", "sh", str(FILES / "enter_cgroup.sh"), f"{self._cgroup}/{node}"]
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            if parent := find_cgroup("self"):
+                ControlGroup(parent / self._cgroup).remove()
+
+
+class HacoreCluster(MachinesWithCgroups, NamespaceCluster):
     """A build of hacore on etcd."""
 
     def _clock_prefix(self, node: str) -> list[str]:
@@ -58,6 +92,25 @@ class HacoreCluster(NamespaceCluster):
         self.services[sid] = node
         self.configure({sid: service})
 
+    def add_commands(self, commands: Mapping[str, str]) -> None:
+        """Add a service for each shell command, spread over the nodes. They do not detect a double run."""
+        services = {sid: self.make_service(sid, node) for sid, node in zip(commands, cycle(self.nodes))}
+        for sid, service in services.items():
+            service.config["command"] = commands[sid]
+        self.configure(services)
+
+    def locate_services(self) -> dict[str, str]:
+        return {sid: record.node for sid, record in self.status().services.items()}
+
+    def move(self, sid: str, node: str) -> None:
+        self.run_ok("relocate", sid, node)
+
+    def drain(self, node: str) -> None:
+        self.run_ok("node-maintenance", "enable", node)
+
+    def show_status(self) -> None:
+        self.run_ok("status")
+
     def find_leader(self) -> str:
         """Return the node with etcd's leader."""
         return self.etcd_leader()[0]
@@ -73,7 +126,7 @@ class HacoreCluster(NamespaceCluster):
         return round(total)
 
 
-class PacemakerCluster(NamespaceMachines):
+class PacemakerCluster(MachinesWithCgroups):
     """Pacemaker, corosync and diskless sbd. Each node has an overlay of PACEMAKER_ROOT as its disk."""
 
     def start(self) -> None:
@@ -99,24 +152,37 @@ class PacemakerCluster(NamespaceMachines):
         values = {"node": node, "root": PACEMAKER_ROOT, "cluster": self.directory, "files": FILES}
         values |= {"detector": overlap_detector.__file__, "locks": self.detector_dir, "watchdog_s": WATCHDOG_S}
         variables = (f"{name}={value}" for name, value in values.items())
-        return ["unshare", "--ipc", "--uts", "env", *variables, "sh", str(FILES / "boot.sh")]
+        return [*self._boot_prefix(node), "unshare", "--ipc", "--uts", "env", *variables, "sh", str(FILES / "boot.sh")]
 
     def add_service(self, sid: str, node: str, prelude: str = "") -> None:
         """Add a service that prefers ``node``, and runs the shell commands ``prelude`` when it starts."""
         name = sid.partition(":")[2]
         serve = shlex.join(["python3", "-I", "-S", "/opt/overlap_detector.py", "serve", str(self.detector_dir), sid])
-        command = quoteattr(f"{prelude}\nexec {serve} $(uname -n)")
-        configuration = f"""<configuration>
-            <resources><primitive id="{name}" class="ocf" provider="benchmark" type="command">
-                <instance_attributes id="{name}-a"><nvpair id="{name}-c" name="command" value={command}/>
-                </instance_attributes>
-                <operations><op id="{name}-m" name="monitor" interval="{MONITOR_S}s"/></operations>
-            </primitive></resources>
-            <constraints><rsc_location id="{name}-l" rsc="{name}" node="{node}" score="100"/></constraints>
-        </configuration>"""
         self.services[sid] = node
-        modify = "cibadmin", "--modify", "--allow-create", "--scope=configuration", "--xml-text", configuration
+        location = f'<rsc_location id="{name}-l" rsc="{name}" node="{node}" score="100"/>'
+        self.add_commands({sid: f"{prelude}\nexec {serve} $(uname -n)"}, location)
+
+    def add_commands(self, commands: Mapping[str, str], constraints: str = "") -> None:
+        """Add a service for each shell command, and ``constraints`` in XML."""
+        resources = "".join(_describe_resource(sid, command) for sid, command in commands.items())
+        sections = f"<resources>{resources}</resources><constraints>{constraints}</constraints>"
+        path = self.detector_dir / "new.xml"
+        path.write_text(f"<configuration>{sections}</configuration>")
+        modify = "cibadmin", "--modify", "--allow-create", "--scope=configuration", f"--xml-file={path}"
         self._run(*modify).check_returncode()
+
+    def locate_services(self) -> dict[str, str]:
+        resources = self._read_status().findall("resources/resource")
+        return {f"proc:{each.attrib['id']}": node.attrib["name"] for each in resources for node in each.findall("node")}
+
+    def move(self, sid: str, node: str) -> None:
+        self._run("crm_resource", "--move", "--resource", sid.removeprefix("proc:"), "--node", node).check_returncode()
+
+    def drain(self, node: str) -> None:
+        self._run("crm_attribute", "--node", node, "--name=standby", "--update=on").check_returncode()
+
+    def show_status(self) -> None:
+        self._run("crm_mon", "--one-shot").check_returncode()
 
     def find_leader(self) -> str:
         """Return the designated controller (DC) of a cluster with a quorum, or "" if there is none."""

@@ -7,6 +7,8 @@ from dataclasses import asdict, dataclass, field
 from statistics import median
 from typing import Any, TypeAlias
 
+from benchmarks.pacemaker.operations import SIZES
+
 THIS, OLD, PACEMAKER = SYSTEMS = "this", "old", "pacemaker"
 
 
@@ -90,6 +92,8 @@ class FigureRow:
     others_trial: str = ""
     """The trial of the other systems, if it is not ``trial``."""
     systems: Sequence[str] = SYSTEMS
+    limit: float | None = None
+    """The target for this build's figure itself, in place of a ratio."""
 
     def list_cells(self) -> dict[str, Cell]:
         """Return what the row needs, by column."""
@@ -109,6 +113,9 @@ class FigureRow:
         return "; ".join([*parts, f"never in {missing} of {len(result.runs)}"] if missing else parts)
 
     def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
+        if self.limit is not None and (self.trial, THIS) in results:
+            own = self.score(results[self.trial, THIS])
+            return Verdict(f"{self.limit:g} {self.unit}", is_met=own is not None and own <= self.limit)
         if self.baseline is None or self.max_ratio is None:
             return Verdict()
         target = f"{self.max_ratio:g} × {'that of 3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
@@ -122,7 +129,8 @@ class FigureRow:
 
 Row: TypeAlias = FaultRow | FigureRow
 
-_OLD_IDLE, _PACEMAKER_FAILOVER = ("idle", OLD), ("failover", PACEMAKER)
+_OLD_IDLE, _OLD_FULL, _PACEMAKER_FAILOVER = ("idle", OLD), ("full", OLD), ("failover", PACEMAKER)
+_BUILDS = THIS, OLD
 ROWS: tuple[Row, ...] = (
     FaultRow("network", "whole network out for 8 s"),
     FaultRow("pause", "one node paused for 3 s"),
@@ -141,8 +149,23 @@ ROWS: tuple[Row, ...] = (
     FigureRow("idle", "memory (PSS), without etcd", "pss", "MiB", 0.6, _OLD_IDLE),
     FigureRow("idle", "anonymous memory, without etcd", "anonymous", "MiB", 0.6, _OLD_IDLE),
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
-    FigureRow("idle", "store traffic with 3 nodes", "store", "kB/s", systems=(THIS, OLD)),
+    FigureRow("idle", "store traffic with 3 nodes", "store", "kB/s", systems=_BUILDS),
     FigureRow("scale", "store traffic with 16 nodes", "store", "kB/s", 2, ("idle", THIS), systems=(THIS,)),
+    FigureRow("planned", "start 300 new services", "start_s", "s", 0.1, ("planned", PACEMAKER)),
+    FigureRow("planned", "drain a node with 100 services", "drain_s", "s", 0.1, ("planned", PACEMAKER)),
+    FigureRow("planned", "move one service", "move_s", "s", 0.8, ("planned", PACEMAKER)),
+    FigureRow("planned", "status with 300 services", "status_s", "s", 0.8, ("planned", PACEMAKER)),
+    FigureRow("planned", "`hacore --help`", "help_s", "s", 0.25, ("planned", OLD), systems=_BUILDS),
+    FigureRow("planned", "traces of all that, per node", "trace_mb", "MB", 0.1, ("planned", OLD), systems=_BUILDS),
+    FigureRow("full", "failover of 100 services, beyond that of one", "extra_s", "s", 0.2, _OLD_FULL, systems=_BUILDS),
+    FigureRow("full", "CPU of an idle LRM with 100 services", "lrm_cpu", "%", 0.2, _OLD_FULL, systems=_BUILDS),
+    FigureRow("full", "verified kill of 100 services", "kill_percent", "% of `kill_s`", systems=_BUILDS, limit=100),
+    FigureRow("growth", "verified kill of 333 services", "kill_percent", "% of `kill_s`", systems=(THIS,), limit=100),
+    *(FigureRow("growth", f"move one of {size} services", f"move{size}_s", "s", systems=(THIS,)) for size in SIZES),
+    *(
+        FigureRow("growth", f"CPU of an idle master with {size} services", f"crm{size}_cpu", "%", systems=(THIS,))
+        for size in SIZES
+    ),
 )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from benchmarks.pacemaker.clusters import MONITOR_S, Cluster, HacoreCluster
+from benchmarks.pacemaker.operations import grow_cluster, isolate_full_node, time_planned_operations
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import is_idle, thread_dirs
@@ -205,11 +206,20 @@ class Trial:
     is_exclusive: bool = False
     """Whether other clusters on this machine would change its figures."""
     is_repeated: bool = True
+    needs_own_cluster: bool = False
+
+
+def _make_crowded_trial(measure: Callable[[Cluster], Figures]) -> Trial:
+    """Return a trial that leaves its cluster full of services."""
+    return Trial(lambda run: measure(run.cluster), is_exclusive=True, is_repeated=False, needs_own_cluster=True)
 
 
 TRIALS = {
     "idle": Trial(stay_idle, is_exclusive=True, is_repeated=False),
     "scale": Trial(stay_idle, {"node_count": 16}, is_exclusive=True, is_repeated=False),
+    "planned": _make_crowded_trial(time_planned_operations),
+    "full": _make_crowded_trial(isolate_full_node),
+    "growth": _make_crowded_trial(grow_cluster),
     "restart": Trial(crash_service, is_exclusive=True),
     "load": Trial(take_all_cpu, is_exclusive=True),
     "loss": Trial(partial(cut_power, loss_percent=5)),
@@ -221,4 +231,4 @@ TRIALS = {
     "pause": Trial(pause_node),
     "fast": Trial(partial(cut_power, of_leader=False), {"timing": PRESETS["fast"]}),
 }
-"""By name, in the order in which they run. Exclusive trials with the same options use one cluster."""
+"""By name, in the order in which they run. Exclusive trials with the same options may share a cluster."""

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore.lab.local import overlap_detector
+from hacore.linux.procfs import read_file
 
 CPUCLOCK_SCHED = 2  # include/linux/posix-timers_types.h
 
@@ -24,7 +25,7 @@ def _select_processes(pids: Iterable[int]) -> Iterator[tuple[int, bool]]:
                 yield pid, name == "etcd\n"
 
 
-def _read_cpu_s(pid: int) -> float:
+def read_cpu_s(pid: int) -> float:
     """Return the processor time of a process and of the children that it has reaped, such as resource agents."""
     children_ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
     own_s = time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)  # as clock_getcpuclockid; ticks are too coarse
@@ -41,7 +42,7 @@ def count_work(pids: Iterable[int]) -> Counter[str]:
     total: Counter[str] = Counter()
     for pid, is_etcd in _select_processes(pids):
         with suppress(OSError):
-            cpu_us = round(1e6 * _read_cpu_s(pid))
+            cpu_us = round(1e6 * read_cpu_s(pid))
             total.update(cpu=0 if is_etcd else cpu_us, cpu_with_etcd=cpu_us, disk=_read_field(pid, "io", "write_bytes"))
             total["network"] = int(Path(f"/proc/{pid}/net/dev").read_text().partition("eth0:")[2].split()[8])
     return total
@@ -57,3 +58,9 @@ def count_memory(pids: Iterable[int]) -> Counter[str]:
             if not is_etcd:
                 total.update(pss=pss, anonymous=anonymous)
     return total
+
+
+def count_trace_bytes(pids: Iterable[int]) -> int:
+    """Return how much the writers of traces among the processes have written, including files that were rotated."""
+    writers = (pid for pid in pids if b"trace_file.py" in (read_file(f"/proc/{pid}/cmdline") or b""))
+    return sum(_read_field(pid, "io", "wchar") for pid in writers)

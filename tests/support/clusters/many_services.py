@@ -1,4 +1,4 @@
-"""Three real nodes with many services. A test and ``benchmarks.many_services`` share the measurement."""
+"""Three real nodes with many services. A test and the benchmarks share these measurements."""
 
 from __future__ import annotations
 
@@ -7,14 +7,24 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
 
-from hacore.linux import procfs
+from benchmarks.pacemaker.usage import read_cpu_s
 from hacore.linux.clock import now_s
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 
 MAX_WAIT_S = 600.0
 IDLE_S = 10.0
-TICK_S = 0.01
-"""The unit of the CPU times in /proc."""
+
+
+@dataclass(frozen=True)
+class IsolationTimes:
+    """What follows the isolation of a node."""
+
+    kill_s: float
+    """How long the node needed to kill its services and to verify their end; infinite if it has failed."""
+    failover_s: float
+    """From the isolation to the start of the last of these services elsewhere."""
+    recovery_s: float
+    """The same from the beginning of the kill, so that it does not depend on the time of the last renewal."""
 
 
 @dataclass(frozen=True)
@@ -25,32 +35,48 @@ class ScaleTimes:
     """From the change of the configuration to the start of the last service."""
     idle_cores: float
     """The CPU time of one LRM per second, shortly after that."""
-    kill_s: float
-    """How long the isolated node needed to kill its services and to verify their end; infinite if it has failed."""
-    failover_s: float
-    """From the isolation to the start of the last of these services elsewhere."""
+    isolation: IsolationTimes
 
 
 def start_and_isolate(cluster: NamespaceCluster, count: int) -> ScaleTimes:
-    """Add services to a running cluster until it has ``count``, and isolate a node that is not master.
+    """Call :func:`start` and :func:`isolate`, and measure an idle LRM in between."""
+    start_s = start(cluster, count)
+    time.sleep(IDLE_S)  # new services are examined more often
+    # A shorter time could fall between two probes or searches.
+    idle_cores = measure_cores(cluster.daemon_pid(_find_follower(cluster), "lrm"), cluster.timing().search_s)
+    return ScaleTimes(start_s, idle_cores, isolate(cluster))
 
-    Raises AssertionError if a service runs twice, or if one of a healthy node is interrupted.
-    """
+
+def start(cluster: NamespaceCluster, count: int) -> float:
+    """Add services to a running cluster until it has ``count``; return the seconds until all have started."""
     added = {f"proc:s{number}": cluster.nodes[number % 3] for number in range(len(cluster.services), count)}
     cluster.services |= added
     began_s = now_s()
     cluster.configure({sid: cluster.make_service(sid, node) for sid, node in added.items()})
-    start_s = _wait_for_starts_s(cluster, "all starts", lambda: len(cluster.running_services()) == count) - began_s
-    time.sleep(IDLE_S)  # new services are examined more often
-    node = next(node for node in cluster.nodes if node != cluster.master().owner)
-    idle_cores = _measure_cores(cluster.daemon_pid(node, "lrm"))
+    return _wait_for_starts_s(cluster, "all starts", lambda: len(cluster.running_services()) == count) - began_s
+
+
+def isolate(cluster: NamespaceCluster) -> IsolationTimes:
+    """Isolate a node that is not master, until its services run elsewhere.
+
+    Raises AssertionError if a service runs twice, or if one of a healthy node is interrupted.
+    """
+    node = _find_follower(cluster)
     healthy = {sid: at for sid, at in cluster.running_services().items() if at[0] != node}
     began_s = now_s()
     cluster.unplug(node)
-    failover_s = _wait_for_starts_s(cluster, "the failover", lambda: cluster.has_failed_over(node)) - began_s
+    time.sleep(cluster.timing().watchdog_s)  # looking for the services would take processor time from the kill
+    ended_s = _wait_for_starts_s(cluster, "the failover", lambda: cluster.has_failed_over(node))
     assert healthy.items() <= cluster.running_services().items(), cluster.format_timeline()
     assert cluster.detector_events("overlap") == []
-    return ScaleTimes(start_s, idle_cores, _find_kill_s(cluster, node), failover_s)
+    first_s = {line.get("row"): line["t"] for line in reversed(cluster.trace(node, "lrm")) if line["t"] > began_s}
+    kill_s = first_s.get("lrm.lost.killed", inf) - first_s["lrm.lost.kill"]
+    return IsolationTimes(kill_s, ended_s - began_s, ended_s - first_s["lrm.lost.kill"])
+
+
+def _find_follower(cluster: NamespaceCluster) -> str:
+    """Return a node that is not master, nor the one through which commands run."""
+    return max({*cluster.nodes} - {cluster.master().owner})
 
 
 def _wait_for_starts_s(cluster: NamespaceCluster, what: str, condition: Callable[[], bool]) -> float:
@@ -64,17 +90,8 @@ def _wait_for_starts_s(cluster: NamespaceCluster, what: str, condition: Callable
     return float(cluster.detector_events("up")[-1]["t"])
 
 
-def _measure_cores(pid: int) -> float:
-    def read_cpu_s() -> float:
-        fields = (procfs.read_file(f"/proc/{pid}/stat") or b"").rpartition(b")")[2].split()
-        return (int(fields[11]) + int(fields[12])) * TICK_S
-
-    before_s = read_cpu_s()
-    time.sleep(IDLE_S)
-    return (read_cpu_s() - before_s) / IDLE_S
-
-
-def _find_kill_s(cluster: NamespaceCluster, node: str) -> float:
-    lines = cluster.trace(node, "lrm")
-    began_s = min((line["t"] for line in lines if line.get("row") == "lrm.lost.kill"), default=0.0)
-    return float(min((line["t"] for line in lines if line.get("row") == "lrm.lost.killed"), default=inf) - began_s)
+def measure_cores(pid: int, duration_s: float = IDLE_S) -> float:
+    """Return the CPU time of a process per second."""
+    before_s = read_cpu_s(pid)
+    time.sleep(duration_s)
+    return (read_cpu_s(pid) - before_s) / duration_s
