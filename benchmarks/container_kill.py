@@ -49,7 +49,7 @@ def main() -> None:
     parser.add_argument("--repeats", type=int, default=5)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as build, tempfile.TemporaryDirectory() as path:
-        export_build(options.old, Path(build), "packaging", "pyproject.toml")
+        export_build(options.old, Path(build), "packaging")
         with (
             closing(EngineMachine("old", Path(path, "old"), build=Path(build))) as old,
             closing(EngineMachine("new", Path(path, "new"))) as new,

@@ -20,7 +20,9 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import Callable
+from configparser import ConfigParser
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -121,10 +123,22 @@ def _format_impact(impact: outages.Impact) -> str:
 def export_build(revision: str, directory: Path, *paths: str) -> Path:
     """Write the package of a git revision, and these paths, into the directory; return the directory."""
     archive = subprocess.run(
-        ["git", "archive", revision, "hacore", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
+        ["git", "archive", revision, "hacore", "pyproject.toml", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
     )
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    _register_entry_points(directory)
     return directory
+
+
+def _register_entry_points(build: Path) -> None:
+    """Give a build its own metadata. Otherwise it would load its drivers by the names of the installed version."""
+    project = tomllib.loads((build / "pyproject.toml").read_text())["project"]
+    entry_points = ConfigParser()
+    entry_points.read_dict(project.get("entry-points", {}))
+    (metadata := build / "hacore-0.dist-info").mkdir(exist_ok=True)
+    (metadata / "METADATA").write_text("Name: hacore\nVersion: 0\n")
+    with (metadata / "entry_points.txt").open("w") as file:
+        entry_points.write(file)
 
 
 def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bool]:
