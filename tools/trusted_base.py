@@ -24,7 +24,6 @@ NOT_NEEDED_FOR_SAFETY = {
     "they record, report and monitor, and no safety property depends on their output": (
         "explain.*",
         "trace.*",
-        "documents.redaction",
         "reports.*",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (

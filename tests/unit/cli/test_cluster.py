@@ -108,6 +108,9 @@ def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
 def test_settings_are_shown(cluster: FakeCluster) -> None:
     assert cluster.run_json("settings") == {
         "hang_limit_s": 60.0,
+        "max_workers": 4,
+        "max_light_workers": 32,
+        "light_types": "proc",
         "memory_ratio": 1,
         "shutdown_policy": "conditional",
         "if_isolated": "reset",

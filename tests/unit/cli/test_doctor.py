@@ -146,13 +146,16 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: 
     assert code in findings_at(result, level)
 
 
-def fill_node(host: HealthyHost) -> None:
-    service = {"node": "node1", "if_isolated": "kill", "config": {"command": "exec sleep 1"}}
-    host.cluster.put(RESOURCES, {f"proc:s{number}": service for number in range(250)})
+@pytest.mark.parametrize(
+    ("count", "if_isolated", "is_warned"), [(250, "kill", True), (250, "reset", False), (9, "kill", False)]
+)
+def test_too_many_services_for_the_kill(host: HealthyHost, count: int, if_isolated: str, is_warned: bool) -> None:
+    service = {"node": "node1", "if_isolated": if_isolated, "config": {"command": "exec sleep 1"}}
+    host.cluster.put(RESOURCES, {f"proc:s{number}": service for number in range(count)})
+    assert ("kill_too_slow" in findings_at(host.run_doctor("--json"), "warn")) == is_warned
 
 
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "too many services for the kill": ("kill_too_slow", fill_node),
     "store near the limit": ("latency_little_headroom", lambda host: host.set_write_latency(0.15)),
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
