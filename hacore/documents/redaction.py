@@ -126,7 +126,7 @@ EncodedValue: TypeAlias = "msgspec.Raw | dict[str, EncodedValue]"
 _encode = msgspec.json.Encoder().encode
 
 
-def encode_value(value: object) -> msgspec.Raw:
+def to_json_text(value: object) -> msgspec.Raw:
     """Return a value as a JSON text."""
     return msgspec.Raw(_encode(value))
 
@@ -146,26 +146,26 @@ class DocumentHider:
         for key, document in snapshot.documents.items():
             known = self._documents.get(key)
             if known is None or known[0] != document.revision:
-                hidden = {"value": self.hide_value(key, document.value), "revision": encode_value(document.revision)}
+                hidden = {"value": self.hide_value(key, document.value), "revision": to_json_text(document.revision)}
                 known = self._documents[key] = document.revision, hidden
             documents[key] = known[1]
-        return {"documents": documents, "revision": encode_value(snapshot.revision)}
+        return {"documents": documents, "revision": to_json_text(snapshot.revision)}
 
     def hide_value(self, key: str, value: JSON) -> EncodedValue:
         """Return the result of :func:`hide_document`. Each member has its own text, so that changes are found fast."""
         if not isinstance(value, dict):
-            return encode_value(hide_document(key, value))
+            return to_json_text(hide_document(key, value))
         if key in self._services:
             with suppress(UnicodeEncodeError):  # a secret need not be valid Unicode
                 return self._hide_services(key, value)
-        return {name: encode_value(item) for name, item in hide_document(key, value).items()}
+        return {name: to_json_text(item) for name, item in hide_document(key, value).items()}
 
     def _hide_services(self, key: str, services: dict[str, JSON]) -> EncodedValue:
         known, current = self._services[key], {}
         hidden: dict[str, EncodedValue] = {}
         for sid, service in services.items():
             text = _encode(service)
-            hidden[sid] = current[text] = known.get(text) or encode_value(_hide_service(service))
+            hidden[sid] = current[text] = known.get(text) or to_json_text(_hide_service(service))
         self._services[key] = current
         return hidden
 

@@ -22,7 +22,7 @@ from typing import IO, Any
 
 import msgspec
 
-from hacore.documents.redaction import DocumentHider, EncodedValue, encode_value
+from hacore.documents.redaction import DocumentHider, EncodedValue, to_json_text
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.protocol.durations import Timing
@@ -88,7 +88,7 @@ class Trace:
         if isinstance(answer, Snapshot):
             hidden["answer"] = {"Snapshot": self._hider.hide_snapshot(answer)}
         del line["request"]
-        return {name: hidden[name] if name in hidden else encode_value(value) for name, value in line.items()}
+        return {name: hidden[name] if name in hidden else to_json_text(value) for name, value in line.items()}
 
     def close(self) -> None:
         """Wait until all lines are written, unless the disk does not answer."""

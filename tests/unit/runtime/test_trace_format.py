@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from hacore.documents.redaction import EncodedValue, encode_value, hide_request
+from hacore.documents.redaction import EncodedValue, hide_request, to_json_text
 from hacore.protocol import requests
 from hacore.protocol.requests import JSON, Busy, Job, Outcome, Request
 from hacore.trace.format import LineSeries, as_recorded, make_short_line, request_line, restore_defaults
@@ -27,7 +27,7 @@ VALUES = st.recursive(
 def encode_below(value: JSON, depth: int) -> EncodedValue:
     if depth and isinstance(value, dict):
         return {key: encode_below(item, depth - 1) for key, item in value.items()}
-    return encode_value(value)
+    return to_json_text(value)
 
 
 def encode_series(answers: list[JSON], depth: int = 0) -> list[bytes]:
