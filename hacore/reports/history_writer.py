@@ -6,6 +6,7 @@ are lost if the process ends meanwhile. Traces are copied because they are rotat
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import threading
@@ -123,14 +124,15 @@ ABSENT_STATES = frozenset({"unknown", "fence"})
 
 
 class IncidentKeeper:
-    """Copies the traces in ``home`` when ``delay_s`` have passed since an incident, so that they show its end, too.
+    """Copies a node's traces when ``delay_s`` have passed since an incident, so that they show its end, too.
 
     An incident is an outage of this node's LRM, or the loss of any node. A lost node copies its traces when it is back.
     """
 
-    def __init__(self, node: str, home: Path, delay_s: float) -> None:
-        self._home, self._delay_s = home, delay_s
-        self._states: Mapping[str, str] = {node: "online"}
+    def __init__(self, node: str, own_trace: Path, delay_s: float) -> None:
+        self._home, self._delay_s = own_trace.parents[1], delay_s
+        # A new node is unknown at first, but was not lost.
+        self._states: Mapping[str, str] = {node: "online"} if os.access(own_trace, os.F_OK) else {}
         self._revision = 0
         self._is_due = False
         self._copier = BackgroundTask(self._copy, "incident")

@@ -134,17 +134,19 @@ class DaemonHost(ABC, Generic[D]):
         self.wake = threading.Event()
         self.current_sleep: Sleep | None = None
         self.gather_until_s = 0.0
-        """Until then, no change of a document ends the sleep."""
+        """Until then, news does not end the sleep, so that one round handles more of it."""
         self.signals = SignalInbox(self.wake)
         self.store = self.connect(self.check_sleep)
         self.store_health = StoreHealth(daemon.timing, self.emit)
         self.background = BackgroundWriter()
         self.notifier = Notifier(self.config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
-        self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
+        trace_path = self.home / "trace" / f"{daemon.name}.jsonl"
+        delay_s = 2 * daemon.timing.failover_with_master_s
+        self.incidents = IncidentKeeper(daemon.node, trace_path, delay_s)  # before the trace exists on a new node
+        self.trace = Trace(trace_path, daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
         self.history = HistoryWriter(observer, self.connect_as_operator, self.warn)
-        self.incidents = IncidentKeeper(daemon.node, self.home, 2 * daemon.timing.failover_with_master_s)
         self.handlers: Handlers = {
             Clock: lambda _: now_s(),
             WallClock: lambda _: time_of_day_s(),
@@ -168,7 +170,7 @@ class DaemonHost(ABC, Generic[D]):
 
     def has_news(self, sleep: Sleep) -> bool:
         """Whether something has happened that ends the sleep."""
-        return now_s() >= self.gather_until_s and self.store.has_changed(sleep.since, sleep.wake_on)
+        return self.store.has_changed(sleep.since, sleep.wake_on)
 
     def connect(self, on_change: Callable[[], None] = lambda: None) -> NodeStore:
         """Open a connection to the store with the daemon's timeouts, and bind it to the node's registration."""
@@ -216,7 +218,7 @@ class DaemonHost(ABC, Generic[D]):
 
     def check_sleep(self) -> None:
         """Wake the daemon if it sleeps and :meth:`has_news`. Any thread may call this."""
-        if (sleep := self.current_sleep) and self.has_news(sleep):
+        if (sleep := self.current_sleep) and now_s() >= self.gather_until_s and self.has_news(sleep):
             self.wake.set()
 
     def emit(self, event: EmitEvent) -> None:
