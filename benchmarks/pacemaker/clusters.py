@@ -103,13 +103,20 @@ class HacoreCluster(MachinesWithCgroups, NamespaceCluster):
         return {sid: record.node for sid, record in self.status().services.items()}
 
     def move(self, sid: str, node: str) -> None:
-        self.run_ok("relocate", sid, node)
+        self._run("relocate", sid, node)
 
     def drain(self, node: str) -> None:
-        self.run_ok("node-maintenance", "enable", node)
+        self._run("node-maintenance", "enable", node)
 
     def show_status(self) -> None:
-        self.run_ok("status")
+        self._run("status")
+
+    def _run(self, *words: str) -> None:
+        """Run a command in the network of the first node, as with Pacemaker."""
+        node = self.nodes[0]
+        enter = ["nsenter", "--net", f"--target={self.host_status()[node]['pid']}"]
+        command = [*enter, *self._python, "-m", "hacore", "-C", str(self.config_dir(node)), *words]
+        subprocess.run(command, capture_output=True, timeout=MAX_WAIT_S, check=True)
 
     def find_leader(self) -> str:
         """Return the node with etcd's leader."""
