@@ -193,6 +193,11 @@ class NodeDuties:
     def _light_types(self) -> Collection[str]:
         return self.settings.light_types.replace(",", " ").split()
 
+    def split_light(self, jobs: Sequence[Job]) -> tuple[list[Job], list[Job]]:
+        """Return the light jobs, and the others."""
+        light = [job for job in jobs if self.find_pool(job) is Pool.LIGHT]
+        return light, [job for job in jobs if self.find_pool(job) is not Pool.LIGHT]
+
     def count_free_workers(self, running: Iterable[Job]) -> Counter[Pool]:
         """Return how many jobs may begin in addition to these, by pool."""
         light, heavy = self.settings.max_light_workers, self.settings.max_workers

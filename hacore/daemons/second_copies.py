@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from math import inf
 from typing import ClassVar
 
-from hacore.daemons.assignments import NodeDuties, Pool
+from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.base import Evaluators, StateMachine, performs
 from hacore.daemons.job_queue import RunningJobs
 from hacore.documents.schema import CopyReport, reason_entry
@@ -59,8 +59,7 @@ class PresenceChecks:
         fresh = {request_id for request_id, at_s in self._answered_s.items() if now_s - at_s < self.monitor_s}
         due = [job for job in needed if job.request_id not in fresh]
         due.sort(key=lambda job: self._answered_s.get(job.request_id, -inf))  # or repeats would starve first checks
-        light = [job for job in due if duties.find_pool(job) is Pool.LIGHT]
-        others = [job for job in due if duties.find_pool(job) is not Pool.LIGHT]
+        light, others = duties.split_light(due)
         light_count = LIGHT_SEARCHES_PER_WORKER * duties.settings.max_light_workers
         return *light[:light_count], *others[: duties.settings.max_workers]
 

@@ -7,7 +7,7 @@ examined and killed in threads, because a disk or an agent may hang beyond the d
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,11 +31,11 @@ from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServ
 from hacore.reports.collectors import Collector
 from hacore.runtime.workers import Workers
 
-MIN_INTERVAL_S, MAX_INTERVAL_S = 2.0, 300.0
+MIN_INTERVAL_S, INTERVAL_FACTOR, MAX_INTERVAL_S = 2.0, 4, 300.0
 """A service is examined less and less often after its start, because most services delegate their work early."""
 STORAGE_INTERVAL_S = 5.0
 BATCH_SIZE = 32
-"""How many services are examined at the same time for the report."""
+"""How many services are examined at the same time for the report, unless they are light."""
 
 
 class Examiner:
@@ -111,28 +111,36 @@ class ContainmentCollector(Collector[ContainmentReport]):
     def collect(self, duties: NodeDuties) -> ContainmentReport:
         began_s = now_s()
         self.interval_s = STORAGE_INTERVAL_S
-        records = duties.status.services
-        self._examine({job.sid: (job, records[job.sid].running) for job in duties.kill_jobs()})
+        self._examine(duties)
         due_in_s = [examination.due_s - began_s for examination in self._examinations.values()]
         self.interval_s = min([STORAGE_INTERVAL_S, *due_in_s])
         findings = {sid: examination.finding for sid, examination in self._examinations.items()}
         storage = self._examiner.find_storage()
         return ContainmentReport([storage.text] if isinstance(storage, Unknown) else storage, findings)
 
-    def _examine(self, services: Mapping[str, tuple[Job, bool]]) -> None:
-        """Repeat the examinations that are due. ``services`` has the job of each, and whether it is running."""
+    def _examine(self, duties: NodeDuties) -> None:
+        """Repeat the examinations that are due."""
+        services = {job.sid: (job, duties.status.services[job.sid].running) for job in duties.kill_jobs()}
         known = self._examinations = {
             sid: last
             for sid, last in self._examinations.items()
             if services.get(sid) == (last.job, last.finding.was_running)
         }
         due = [job for sid, (job, _) in services.items() if sid not in known or now_s() >= known[sid].due_s]
-        for first in range(0, len(due), BATCH_SIZE):
-            for sid, survivor in self._examiner.find_survivors(due[first : first + BATCH_SIZE]).items():
+        for batch in _make_batches(due, duties):
+            for sid, survivor in self._examiner.find_survivors(batch).items():
                 job, is_running = services[sid]
-                interval_s = min(2 * known[sid].interval_s, MAX_INTERVAL_S) if sid in known else MIN_INTERVAL_S
+                interval_s = MIN_INTERVAL_S
+                if sid in known:
+                    interval_s = min(INTERVAL_FACTOR * known[sid].interval_s, MAX_INTERVAL_S)
                 finding = ServiceFinding(survivor.text if isinstance(survivor, Unknown) else survivor, is_running)
                 known[sid] = _Examination(job, finding, interval_s, now_s() + interval_s)
+
+
+def _make_batches(jobs: Sequence[Job], duties: NodeDuties) -> list[list[Job]]:
+    """Return the jobs in as few batches as their weight allows, because each batch scans all processes."""
+    light, heavy = duties.split_light(jobs)
+    return [light, *(heavy[first : first + BATCH_SIZE] for first in range(0, len(heavy), BATCH_SIZE))]
 
 
 WORKER_WAIT_S = 0.2
