@@ -127,7 +127,9 @@ class ContainmentCollector(Collector[ContainmentReport]):
             if services.get(sid) == (last.job, last.finding.was_running)
         }
         due = [job for sid, (job, _) in services.items() if sid not in known or now_s() >= known[sid].due_s]
-        for batch in _make_batches(due, duties):
+        light, heavy = duties.split_light(due)  # each batch scans all processes, so there must be few
+        batches = [light, *(heavy[first : first + BATCH_SIZE] for first in range(0, len(heavy), BATCH_SIZE))]
+        for batch in batches:
             for sid, survivor in self._examiner.find_survivors(batch).items():
                 job, is_running = services[sid]
                 interval_s = MIN_INTERVAL_S
@@ -135,12 +137,6 @@ class ContainmentCollector(Collector[ContainmentReport]):
                     interval_s = min(INTERVAL_FACTOR * known[sid].interval_s, MAX_INTERVAL_S)
                 finding = ServiceFinding(survivor.text if isinstance(survivor, Unknown) else survivor, is_running)
                 known[sid] = _Examination(job, finding, interval_s, now_s() + interval_s)
-
-
-def _make_batches(jobs: Sequence[Job], duties: NodeDuties) -> list[list[Job]]:
-    """Return the jobs in as few batches as their weight allows, because each batch scans all processes."""
-    light, heavy = duties.split_light(jobs)
-    return [light, *(heavy[first : first + BATCH_SIZE] for first in range(0, len(heavy), BATCH_SIZE))]
 
 
 WORKER_WAIT_S = 0.2

@@ -1,6 +1,7 @@
 """Jobs run once per request, the longest waiting first, with a limit on workers, and no outcome is lost."""
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -209,6 +210,20 @@ def test_service_is_probed_rarely_only_while_its_exit_would_be_noticed(
     began_s, node.options = node.now_s, options
     node.wait_for_job()
     assert node.now_s - began_s == interval_s
+
+
+@pytest.mark.parametrize("forget", [JobQueue.forget_chosen, JobQueue.record_kill])
+def test_service_whose_worker_is_forgotten_is_not_self_reporting(forget: Callable[[JobQueue], None]) -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.spawn()
+    forget(node.queue)
+    assert not node.queue.workers.self_reporting
+
+
+def test_light_services_get_more_presence_checks_at_a_time() -> None:
+    jobs = [Job(f"{kind}{n}", f"{kind}:{n}", "new", {}) for kind in ("proc", "vm") for n in range(200)]
+    due = PresenceChecks(MONITOR_S).select(jobs, (), NodeDuties.of_started("n1", ()), 0.0)
+    assert Counter(job.sid.partition(":")[0] for job in due) == {"proc": 128, "vm": 4}
 
 
 def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
