@@ -8,8 +8,6 @@ A service is down while it should run, and runs on no node, hangs, or its node h
 if it has been down for the last minute of a run or longer. Downtime (the sum over all services), resets and services
 that are never back are averages per run; the longest gap is the longest of all runs. Run it from the repository:
 ``python -m benchmarks.availability``.
-
-``benchmarks/availability_baseline.json`` contains the results from before the work on availability, for comparison.
 """
 
 from __future__ import annotations
@@ -20,8 +18,6 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from math import isnan, nan
-from pathlib import Path
 from random import Random
 from statistics import mean
 from typing import NamedTuple, TypeAlias
@@ -66,7 +62,6 @@ that needs time to answer: the lockstep simulator, for which they are made, has 
 PVE_VIOLATIONS = frozenset({properties.NO_NEEDLESS_RESET, properties.ONE_MASTER, properties.SERVICES_GUARDED})
 """The safety properties that Proxmox VE HA violates. All others are checked in both profiles, so no service may run on
 two nodes."""
-BASELINE = Path(__file__).with_name("availability_baseline.json")
 
 
 # ------------------------------------------------------------------------------------------------------------ faults
@@ -243,7 +238,6 @@ ROUGH_CONDITIONS: FaultTable = {
     "hung-on-node": ("a service hangs, also after restarts on its node", partial(hang_service, recurs=True)),
     "node-check": ("a node loses its gateway, and its check fails", fail_node_check),
 }
-"""These are newer than the baseline."""
 GROUPS = {"single faults": SINGLE_FAULTS, "lasting faults": LASTING_FAULTS, "rough conditions": ROUGH_CONDITIONS}
 FAULTS: FaultTable = {**SINGLE_FAULTS, **LASTING_FAULTS, **ROUGH_CONDITIONS}
 
@@ -342,7 +336,6 @@ Results: TypeAlias = Mapping[str, Result]
 
 TITLES = (
     f"{'fault':54}",
-    "downtime before, s",
     "downtime, s",
     "longest gap, s",
     "resets",
@@ -361,17 +354,14 @@ def add_results(results: Sequence[Result]) -> Result:
 
 
 def format_number(number: float) -> str:
-    """Return a number with one decimal, or with none if it is large or whole; "" for one that is missing."""
-    if isnan(number):
-        return ""
+    """Return a number with one decimal, or with none if it is large or whole."""
     return f"{number:,.0f}" if number >= 100 or number == int(number) else f"{number:.1f}"  # noqa: PLR2004 - three digits
 
 
-def format_row(name: str, before: Result, now: Results) -> str:
+def format_row(name: str, now: Results) -> str:
     """Return a row of a Markdown table."""
     hacore, pve = now["hacore"], now["pve"]
     numbers = (
-        before.downtime_s,
         *(hacore.downtime_s, hacore.longest_gap_s, hacore.resets, hacore.never_back),
         *(pve.downtime_s, pve.resets, pve.never_back),
     )
@@ -379,29 +369,21 @@ def format_row(name: str, before: Result, now: Results) -> str:
     return " | ".join([f"| {name:{len(TITLES[0])}}", *cells]) + " |"
 
 
-def format_total(name: str, before: Sequence[Result], now: Sequence[Results]) -> str:
+def format_total(name: str, now: Sequence[Results]) -> str:
     totals = {profile: add_results([by_profile[profile] for by_profile in now]) for profile in TIMINGS}
-    return format_row(f"**{name}**", add_results(before), totals)
-
-
-def read_results(path: Path) -> dict[str, Results]:
-    """Read the output of ``--json``: results by fault and profile."""
-    faults = json.loads(path.read_text())["faults"]
-    return {name: {profile: Result(**result) for profile, result in found.items()} for name, found in faults.items()}
+    return format_row(f"**{name}**", totals)
 
 
 def print_table(names: Collection[str], seeds: int) -> None:
     """Measure the faults, and print each row as soon as it is known."""
-    baseline = read_results(BASELINE)
     print(f"| {' | '.join(TITLES)} |\n|{'---|' + '--:|' * (len(TITLES) - 1)}", flush=True)
     for group, faults in GROUPS.items():
-        before, now = list[Result](), list[Results]()
+        now = list[Results]()
         for name in (name for name in faults if name in names):
-            before.append(baseline[name]["hacore"] if name in baseline else Result(nan, nan, nan, nan))
             now.append(measure_profiles(name, seeds))
-            print(format_row(faults[name][0], before[-1], now[-1]), flush=True)
+            print(format_row(faults[name][0], now[-1]), flush=True)
         if len(now) > 1:
-            print(format_total(f"total, {group}", before, now), flush=True)
+            print(format_total(f"total, {group}", now), flush=True)
 
 
 def print_json(names: Collection[str], seeds: int) -> None:

@@ -1,4 +1,4 @@
-"""The availability benchmark: what it measures, and that its records and docs cover the same faults."""
+"""The availability benchmark: what it measures, and that the docs cover all its faults."""
 
 from __future__ import annotations
 
@@ -8,17 +8,13 @@ import pytest
 
 from benchmarks import availability
 from benchmarks.availability import (
-    BASELINE,
     BOOT_S,
     FAULTS,
     OBSERVED_S,
-    ROUGH_CONDITIONS,
     SAMPLE_INTERVAL_S,
     TIMINGS,
     DowntimeMeter,
-    format_number,
     measure_run,
-    read_results,
     start_healthy_cluster,
 )
 from hacore.lab.sim.skip_idle import advance
@@ -71,13 +67,6 @@ def test_fenced_node_of_proxmox_returns_when_its_lock_has_expired() -> None:
     assert result.longest_gap_s > measure_run("flapping", 1, "hacore").longest_gap_s
 
 
-def test_baseline_and_the_docs_have_all_faults() -> None:
-    baseline, docs = read_results(BASELINE), DOCS.read_text()
-    assert baseline.keys() == FAULTS.keys() - ROUGH_CONDITIONS.keys()
-    rows = {cells[0]: cells[1] for line in docs.splitlines() if len(cells := _split_cells(line)) > 1}
-    for name, (text, _) in FAULTS.items():
-        assert rows[text] == (format_number(baseline[name]["hacore"].downtime_s) if name in baseline else "")
-
-
-def _split_cells(line: str) -> list[str]:
-    return [cell.strip() for cell in line.strip("|").split("|")]
+def test_docs_have_all_faults() -> None:
+    docs = DOCS.read_text()
+    assert [text for text, _ in FAULTS.values() if f"| {text} |" not in docs] == []
