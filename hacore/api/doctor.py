@@ -262,9 +262,9 @@ def _check_isolation(view: ClusterView, node: str) -> Iterator[Finding]:
     if report and report.storage:
         yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
     if not forecast.reasons and forecast.kill_s > view.timing.kill_s:
-        times = f"about {forecast.kill_s:.1f} s to kill its services, but kill_s is {view.timing.kill_s:.1f}"
+        times = f"{forecast.kill_s:.1f} s to kill its services, but kill_s is {view.timing.kill_s:.1f}"
         fix = "spread the services, or raise watchdog_s; see hacore timing --set watchdog_s=..."
-        yield warn(Code.KILL_TOO_SLOW, f"{node} may be reset if it is isolated: it needs {times}", fix)
+        yield warn(Code.KILL_TOO_SLOW, f"{node} may be reset if it is isolated: it may need {times}", fix)
     elif forecast.undeclared or not forecast.reasons:
         yield ok("isolation", f"{node} {forecast.describe()[0]}")
     if len(forecast.candidates) == len(forecast.reasons):  # otherwise the node would be reset all the same

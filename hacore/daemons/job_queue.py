@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from hacore.daemons.assignments import NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
+from hacore.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.daemons.shutdown import ShutdownStops
 from hacore.daemons.start_gate import NodeChecks, StartGate
 from hacore.documents.checks import is_ready
@@ -373,7 +373,7 @@ class JobQueue:
             and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
-        if due and len(workers.running) < duties.settings.max_workers:
+        if due and len(workers.running) < MAX_PROBES:
             _, sid = min(due)
             job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
             self.upkeep_job = job and replace(job, request_id=Purpose.UPKEEP.make_request_id(sid))

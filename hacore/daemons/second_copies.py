@@ -30,7 +30,7 @@ from hacore.protocol.table import Row, Table
 from hacore.protocol.tables import copy_table as protocol
 
 LIGHT_SEARCHES_PER_WORKER = 4
-"""A search for a light service costs less than the round that publishes its answer."""
+"""How many presence checks run per light worker. One costs less than the round that publishes its answer."""
 
 
 class PresenceChecks:

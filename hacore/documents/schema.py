@@ -547,10 +547,10 @@ class Settings(msgspec.Struct, omit_defaults=True):
         int, Setting("How many services a node starts, stops or moves at the same time, besides light ones.", minimum=1)
     ] = 4
     max_light_workers: Annotated[
-        int, Setting("How many light services a node starts or stops at the same time.", minimum=1, maximum=128)
+        int, Setting("How many light services a node starts or stops at a time, up to 128.", minimum=1, maximum=128)
     ] = 32
     light_types: Annotated[
-        str, Setting("The types whose services are light unless they declare memory, separated by commas.", "TYPES")
+        str, Setting("The types whose services are light unless they declare memory: proc,unit or none.", "TYPES")
     ] = "proc"
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}

@@ -16,7 +16,7 @@ from hacore.evidence.reset import Declaration, abbreviate, find_reset_reasons
 from hacore.protocol.requests import Snapshot
 
 KILL_PER_SERVICE_S = 0.007
-"""The time to examine and kill a small process, and to verify its end, with a margin: see `make benchmark-speed`."""
+"""The time to examine and kill a small process, and to verify its end. An idle machine needs 4 to 6 ms."""
 
 
 @dataclass(frozen=True)

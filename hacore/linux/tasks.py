@@ -32,7 +32,7 @@ T = TypeVar("T", bound="Task")
 ErrorHandler = Callable[[BaseException], object]
 
 MIN_CROWD = 40
-"""This many threads share one core: passing the interpreter between cores would take longer than their work."""
+"""This many urgent tasks share one core: passing the interpreter between cores would take longer than their work."""
 _ALL_CORES = os.sched_getaffinity(0)
 
 
@@ -66,11 +66,11 @@ class Task(threading.Thread):
         self._may_begin: threading.Event | None = None
 
     @staticmethod
-    def start_together(tasks: Sequence[Task]) -> None:
+    def start_together(tasks: Sequence[Task], *, is_urgent: bool = False) -> None:
         """Start the tasks, but call no function before all threads exist, so that they can :func:`share_calls`."""
         all_started = threading.Event()
         try:
-            with _use_one_core() if len(tasks) >= MIN_CROWD else nullcontext():
+            with _use_one_core() if is_urgent and len(tasks) >= MIN_CROWD else nullcontext():
                 for task in tasks:
                     task._may_begin = all_started
                     task.start()

@@ -46,7 +46,7 @@ from hacore.protocol.requests import Committed, Job, Problem
 T = TypeVar("T")
 
 SLOW_COLLECTION_S = 0.05
-REST_FACTOR, MAX_REST_S = 10, 5.0
+DELAY_FACTOR, MAX_DELAY_S = 10, 5.0
 """After a slow collection, the next waits for this multiple of its duration, so that it does not delay many starts."""
 
 
@@ -86,12 +86,12 @@ class ReportPublisher(Generic[T]):
         self._published: T | None = None
         """The report that the store has confirmed."""
         self._last_problem = ""
-        self._rest_until_s = 0.0
+        self._not_before_s = 0.0
 
     def observe(self, duties: NodeDuties) -> None:
         """Begin an update if one is due. Does not wait."""
         self._duties = duties
-        if now_s() < self._rest_until_s or not self._collector.is_needed(duties, self._published):
+        if now_s() < self._not_before_s or not self._collector.is_needed(duties, self._published):
             return
         if self._collected is not None and self._collector.is_outdated(self._collected, duties):
             self._task.start()
@@ -106,7 +106,7 @@ class ReportPublisher(Generic[T]):
         began_s = now_s()
         try:
             report = self._collector.collect(duties)
-            self._rest_after(now_s() - began_s)
+            self._delay_next(now_s() - began_s)
             if report is None:
                 return
             if self._published is None or self._collector.is_worth_writing(report, self._published):
@@ -118,9 +118,9 @@ class ReportPublisher(Generic[T]):
                 self._last_problem = repr(problem)
                 self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
 
-    def _rest_after(self, took_s: float) -> None:
+    def _delay_next(self, took_s: float) -> None:
         if took_s >= SLOW_COLLECTION_S:
-            self._rest_until_s = now_s() + min(REST_FACTOR * took_s, MAX_REST_S)
+            self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
 
     def _write(self, key: str, report: T) -> None:
         document = json.loads(json.dumps(dump(report)))  # stores accept no tuples

@@ -59,7 +59,7 @@ class Examiner:
             survivors[job.sid] = find_survivor(self._host, job)
 
         tasks = [Task(f"examine {job.sid}", partial(examine, job)) for job in jobs]
-        Task.start_together(tasks)  # simultaneous examinations share their scans
+        Task.start_together(tasks, is_urgent=until_s is not None)  # simultaneous examinations share their scans
         for task in tasks:
             task.wait(until_s)
         return survivors.copy()
@@ -210,7 +210,7 @@ class ServiceKiller:
                 self._workers.report_problem(sid, problem)
 
         threads = [OperationThread(self._workers.home, sid, partial(kill, sid)) for sid in configs]
-        Task.start_together(threads)
+        Task.start_together(threads, is_urgent=True)
         for thread in (*threads, *cancelled):
             thread.join()
         if is_kill_complete(self._workers, jobs, killed, self._observe_operations()):

@@ -26,8 +26,9 @@ import select
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, ClassVar
@@ -35,7 +36,7 @@ from typing import Annotated, ClassVar
 from msgspec import Meta, field
 
 from hacore.drivers.services import starters
-from hacore.drivers.services.execution import launch, raise_if_cancelled, wait_until
+from hacore.drivers.services.execution import await_turn, launch, raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
@@ -65,6 +66,11 @@ EXEC_WAIT_S = 10.0
 MIN_UPTIME_S = 0.3
 """A service that exits sooner than this after its start counts as failed to start."""
 LOG_EXCERPT_BYTES = 500
+MAX_DELEGATING_STARTS = 4
+"""How many commands that seem to start a container, mount a disk or the like may start at the same time."""
+
+# A busy engine would create a container only after its start, and it would seem to belong to another service.
+_delegating_starts = threading.Semaphore(MAX_DELEGATING_STARTS)
 
 # The launcher inherits descriptors from here on; a spawn replaces those below.
 _FIRST_FD = 3
@@ -188,7 +194,9 @@ class ProcessDriver(Inspectable, Packaged):
             self._check_command(sid, settings)
             raise_if_cancelled()
             footprint = self._footprint(sid, config)
-            with footprint.watch_start(requests=starters.find_requests(*_describe_start(settings))):
+            requests = starters.find_requests(*_describe_start(settings))
+            turn = _delegating_starts if requests else nullcontext()
+            with await_turn(turn), footprint.watch_start(requests=requests):
                 with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
                     if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
                         self._launch(sid, settings, launch_fd)

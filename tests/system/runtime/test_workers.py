@@ -3,6 +3,8 @@
 import fcntl
 import os
 import signal
+import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +16,7 @@ from hacore.daemons.assignments import MAX_PROBES
 from hacore.drivers.services import local_host, split_config
 from hacore.drivers.services.execution import helper_process
 from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.proc import ProcessDriver
+from hacore.drivers.services.proc import MAX_DELEGATING_STARTS, ProcessDriver
 from hacore.linux.process_search import find_process
 from hacore.linux.tasks import MIN_CROWD, Task
 from hacore.operations import jobs
@@ -227,6 +229,28 @@ def test_only_a_watched_process_without_a_health_check_is_self_reporting(node: W
     assert not is_self_reporting("request_stop")
 
 
+def test_few_commands_that_seem_to_delegate_start_together(node: WorkerNode) -> None:
+    commands = {f"proc:s{n}": "true container run; exec sleep 1000" for n in range(MAX_DELEGATING_STARTS + 1)}
+    commands["proc:plain"] = "exec sleep 1000"
+    settling, may_end = [], threading.Event()
+
+    def settle(footprint: Footprint, *_: object) -> None:
+        settling.append(footprint.sid)
+        may_end.wait(60)
+
+    with patch.object(Footprint, "settle", settle):
+        for sid, command in commands.items():
+            node.workers.spawn(Spawn(Job("1", sid, "started", {"command": command})))
+        assert becomes_true(lambda: "proc:plain" in settling and len(settling) > MAX_DELEGATING_STARTS)
+        time.sleep(0.5)
+        together = len(settling)
+        may_end.set()
+        assert becomes_true(lambda: not node.workers.list_jobs())
+    for sid, command in commands.items():
+        node.workers.get_driver(sid).kill(sid, {"command": command})
+    assert (together, len(settling)) == (len(commands) - 1, len(commands))
+
+
 def test_subclass_of_a_self_reporting_driver_is_probed_regularly() -> None:
     class Extended(ProcessDriver):
         """A plug-in that may observe more than the main process."""
@@ -242,7 +266,7 @@ def test_programs_of_a_crowd_of_threads_may_use_all_cores() -> None:
         seen.append((len(os.sched_getaffinity(0)), int(helper_process.run(SID, ["nproc"], 60).output)))
 
     tasks = [Task("count", count_cores), *(Task("idle", list) for _ in range(MIN_CROWD))]
-    Task.start_together(tasks)
+    Task.start_together(tasks, is_urgent=True)
     tasks[0].join()
     assert (seen, os.sched_getaffinity(0)) == ([(1, len(cores))], cores)
 

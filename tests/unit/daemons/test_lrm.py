@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from hacore.daemons.assignments import MAX_PROBES
 from hacore.daemons.lrm import Lrm
 from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.documents.rules import CheckOfNode, NodeCheck
@@ -784,7 +785,7 @@ def test_upkeep_starts_only_what_should_run(lrm: LrmBench, obstacle: str) -> Non
 
 
 def test_upkeep_starts_a_few_configured_services_at_a_time_and_answers_no_request(lrm: LrmBench) -> None:
-    sids = tuple(f"proc:{number}" for number in range(Settings().max_workers + 2))
+    sids = tuple(f"proc:{number}" for number in range(MAX_PROBES + 2))
     lrm.assign("started", sids)
     lrm.put(OWN_STATUS, LrmStatus(results={str(number): "success" for number, _ in enumerate(sids, 7)}))
     lrm.spawn()
