@@ -30,7 +30,7 @@ from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcVerdict, run_tlc
 
 OUTAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
-COVERING_CONFIGS = OUTAGE_CONFIG, SPEC_DIR / "models/MCWrites.cfg", SPEC_DIR / "models/MCPowerFencing.cfg"
+COVERING_CONFIGS = [SPEC_DIR / f"models/MC{name}.cfg" for name in ("Outage", "Writes", "PowerFencing", "Migration")]
 """Each step of the specification is taken in one of these runs."""
 WELL_FORMED = {"TypeOK", "CoreInit"}
 """Checks of the specification's own text, which depend on no safeguard."""

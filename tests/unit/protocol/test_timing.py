@@ -254,7 +254,7 @@ def test_power_fencing_shortens_only_failovers_that_wait_for_the_lock(settings: 
     timing = Timing(**settings)
     bound_s = timing.failover_with_power_fencing_s(power_s)
     assert bound_s <= timing.failover_s
-    asked_s = timing.offline_delay_s + timing.round_s + 4 * timing.call_timeout_s
+    asked_s = timing.offline_delay_s + timing.heartbeat_s + 4 * timing.call_timeout_s
     assert (bound_s < timing.failover_s) == (asked_s + power_s < timing.lock_ttl_s) or math.isclose(
         asked_s + power_s, timing.lock_ttl_s
     )
