@@ -15,8 +15,8 @@ from hacore.evidence.observations import Unknown
 from hacore.evidence.reset import Declaration, abbreviate, find_reset_reasons
 from hacore.protocol.requests import Snapshot
 
-KILL_PER_SERVICE_S = 0.007
-"""The time to examine and kill a small process, and to verify its end. An idle machine needs 4 to 6 ms."""
+KILL_PER_SERVICE_S = 0.01
+"""The time to examine and kill a small process, and to verify its end. An idle machine needs 4 to 9 ms."""
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,6 @@ from model_check.report.outcome import Verdict
 from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcVerdict, run_tlc
 
-OUTAGE_CONFIG = SPEC_DIR / "models/MCOutage.cfg"
 COVERING_CONFIGS = [SPEC_DIR / f"models/MC{name}.cfg" for name in ("Outage", "Writes", "PowerFencing", "Migration")]
 """Each step of the specification is taken in one of these runs."""
 WELL_FORMED = {"TypeOK", "CoreInit"}
