@@ -5,7 +5,7 @@ import pytest
 from tests.system.blackbox.checker import Service
 from tests.system.blackbox.lab import Lab
 
-DEFAULT_TIMING = {"outage_s": 8, "heartbeat_s": 0, "call_timeout_s": 0, "offline_s": 0, "monitor_s": 5}
+DEFAULT_TIMING = {"outage_s": 8, "heartbeat_s": 0, "offline_s": 0, "monitor_s": 5}
 """All nodes share this machine, so they cannot keep the short intervals of the other tests."""
 
 
