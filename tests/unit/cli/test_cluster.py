@@ -137,6 +137,9 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
         ["rebalance_margin", "0.1"],
         ["memory_ratio", "1.0"],
         ["hang_limit_s", "60.0"],
+        ["max_workers", "4"],
+        ["max_light_workers", "32"],
+        ["light_types", "proc"],
         ["timing.round_s", "0.5"],
     ]
 

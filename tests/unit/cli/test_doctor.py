@@ -146,13 +146,15 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: 
     assert code in findings_at(result, level)
 
 
-@pytest.mark.parametrize(
-    ("count", "if_isolated", "is_warned"), [(250, "kill", True), (250, "reset", False), (9, "kill", False)]
-)
-def test_too_many_services_for_the_kill(host: HealthyHost, count: int, if_isolated: str, is_warned: bool) -> None:
+def fill_node(host: HealthyHost, count: int = 150, if_isolated: str = "kill") -> None:
     service = {"node": "node1", "if_isolated": if_isolated, "config": {"command": "exec sleep 1"}}
     host.cluster.put(RESOURCES, {f"proc:s{number}": service for number in range(count)})
-    assert ("kill_too_slow" in findings_at(host.run_doctor("--json"), "warn")) == is_warned
+
+
+@pytest.mark.parametrize(("count", "if_isolated"), [(150, "reset"), (100, "kill")])
+def test_kill_that_is_short_or_not_relied_on_causes_no_warning(host: HealthyHost, count: int, if_isolated: str) -> None:
+    fill_node(host, count, if_isolated)
+    assert "kill_too_slow" not in findings_at(host.run_doctor("--json"), "warn")
 
 
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
@@ -333,6 +335,7 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "fail",
         lambda host: host.patch.setattr(SERVICE_TYPES, "load_all", lambda: ({}, ["x is broken; uninstall it"])),
     ),
+    "kill_too_slow": ("warn", fill_node),
     "pmxcfs_member_down": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
     "pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
     "pmxcfs_unchecked": ("fail", break_pmxcfs),
