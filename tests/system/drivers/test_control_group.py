@@ -197,8 +197,8 @@ def test_group_that_is_removed_meanwhile_is_empty(tmp_path: Path, monkeypatch: p
     assert control_group.create_cgroup(group.path, "hacore-test")
     open_file = Path.open
 
-    def open_and_remove(path: Path, mode: str = "r") -> object:
-        file = open_file(path, mode)
+    def open_and_remove(path: Path, mode: str = "r", buffering: int = -1) -> object:
+        file = open_file(path, mode, buffering)
         group.path.resolve().rmdir()
         return file
 
