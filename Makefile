@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long confirm-proof mutants code-mutants faults test lint types tests test-thorough test-system system-untimed system-timed test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check check-long confirm-proof mutants code-mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -59,12 +59,8 @@ tests: setup ## Run the quick tests, and one real failover
 test-thorough: setup ## Run the simulations and model checks that take seconds each
 	@$(PYTEST) -n 2 --ignore tests/system -m "thorough and not slow"
 
-test-system: system-untimed system-timed ## Test real processes, stores, agents and clusters
-
-system-untimed: setup ## The part of test-system that tolerates a busy machine
+test-system: setup ## Test real processes, stores, agents and clusters; tests with real deadlines run alone
 	@$(PYTEST) -n 4 tests/system -m "not slow and not vm and not timed"
-
-system-timed: setup ## The part of test-system with real deadlines, which must run alone
 	@$(PYTEST) tests/system -m "not slow and timed"
 
 LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
