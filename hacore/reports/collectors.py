@@ -47,7 +47,7 @@ T = TypeVar("T")
 
 SLOW_COLLECTION_S = 0.05
 DELAY_FACTOR, MAX_DELAY_S = 10, 5.0
-"""After a slow collection, the next waits for this multiple of its duration, so that it does not delay many starts."""
+"""After a slow collection, changed duties cause no early one for this multiple of its duration."""
 
 
 class Collector(ABC, Generic[T]):
@@ -91,9 +91,10 @@ class ReportPublisher(Generic[T]):
     def observe(self, duties: NodeDuties) -> None:
         """Begin an update if one is due. Does not wait."""
         self._duties = duties
-        if now_s() < self._not_before_s or not self._collector.is_needed(duties, self._published):
+        if not self._collector.is_needed(duties, self._published):
             return
-        if self._collected is not None and self._collector.is_outdated(self._collected, duties):
+        may_be_early = now_s() >= self._not_before_s
+        if may_be_early and self._collected is not None and self._collector.is_outdated(self._collected, duties):
             self._task.start()
         else:
             self._task.start_if_due(self._collector.interval_s)
