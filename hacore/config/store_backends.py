@@ -163,6 +163,8 @@ class EtcdBackend(StoreBackend, frozen=True):
     """The file with that user's password."""
     prefix: str = "/hacore/"
     """All keys of this cluster begin with it."""
+    pair: bool = False
+    """Whether the cluster has only two machines, of which either may take over. Only `hacore create` may set this."""
 
     timing: ClassVar[Mapping[str, float]] = {
         "round_s": 0.5,
@@ -202,7 +204,10 @@ class EtcdBackend(StoreBackend, frozen=True):
         login = (self.user, _read_password(directory / self.password_file)) if self.user else None
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
         tls = TlsFiles(ca, cert, key) if ca else None
-        options["forbidden_key"] = SECRET_KEY if self.user and self.user == self.metrics_user else ""
+        if self.user and self.user == self.metrics_user:
+            options["forbidden_key"] = SECRET_KEY
+        else:
+            options["needs_barriers"] = self.pair
         try:
             return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:

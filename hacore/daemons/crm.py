@@ -32,6 +32,7 @@ from hacore.protocol.locks import (
     expiry_key,
     has_departed,
     heartbeat_key,
+    is_switched_off,
 )
 from hacore.protocol.requests import (
     JSON,
@@ -139,6 +140,7 @@ class NodeWatch:
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s)) - departed
+        switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
         timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting)
@@ -149,7 +151,7 @@ class NodeWatch:
             fresh_failures=timer.find_running(partial(start_pause_s, timing), online, now_s),
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s),
-            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s),
+            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s) | switched_off,
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),

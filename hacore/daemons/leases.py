@@ -10,7 +10,7 @@ from math import inf
 from typing import NamedTuple
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import members_of, status_summary_of
+from hacore.documents.schema import PAIR_KEY, members_of, status_summary_of
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import ChangeTracker, Lock, has_departed, heartbeat_key
 from hacore.protocol.requests import (
@@ -58,7 +58,12 @@ class PeerSelection:
 
         A node that has shut down in order counts for the majority, but is not listed, because its absence must not end
         this node's services. If a majority is not listed, it could return alone, so the lock gets a grace period.
+
+        A node of a pair lists only itself, because the loss of its peer is also an outage of the store.
         """
+        if snapshot[PAIR_KEY].value:
+            self.grace_s = 0.0
+            return (self.node,)
         # A node that was removed from the members while it runs can still be master.
         running = (
             node for node, state in status_summary_of(snapshot).nodes.items() if state in {"online", "maintenance"}

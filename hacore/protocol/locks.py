@@ -40,6 +40,8 @@ EXTENDS_LEASES = "extends_leases"
 """A field of each heartbeat. Without it, version 0.1.0 lists the node in its lock even while the node is down."""
 DEPARTED = "departed"
 """The field of a heartbeat which announces that the node has shut down in order."""
+SWITCHED_OFF = "switched_off"
+"""The field by which a takeover adds that the node is off, so that the master need not wait for its heartbeats."""
 
 
 def agent_lock_key(node: str) -> str:
@@ -56,6 +58,12 @@ def has_departed(snapshot: Snapshot, node: str) -> bool:
     """Whether the node has shut down in order, and has written no heartbeat since it started again."""
     heartbeat = snapshot[heartbeat_key(node)].value
     return isinstance(heartbeat, dict) and heartbeat.get(DEPARTED) is True
+
+
+def is_switched_off(snapshot: Snapshot, node: str) -> bool:
+    """Whether a takeover has marked the node as lost. That is no evidence for the recovery of its services."""
+    heartbeat = snapshot[heartbeat_key(node)].value
+    return isinstance(heartbeat, dict) and heartbeat.get(SWITCHED_OFF) is True
 
 
 def expiry_key(node: str) -> str:

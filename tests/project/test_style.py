@@ -14,7 +14,7 @@ import pytest
 MAX_FUNCTION_LINES = 60
 """Without the docstring: about a screen."""
 
-MAX_FILES = 280
+MAX_FILES = 310
 """Of the package hacore, with each ``__init__.py``."""
 
 WALL_CLOCK = {

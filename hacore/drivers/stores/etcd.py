@@ -17,6 +17,9 @@
 7. **A read fetches only what has changed** since the same read just before. It also counts the keys, so it notices a
    removal, and then fetches everything. A restore can raise the revision and keep old documents, so a read relies on no
    earlier one across an outage or a conflict, or for longer than ``MAX_BASIS_AGE_S``.
+8. **In a pair, a barrier follows each call.** An etcd member that is forced to continue alone keeps only the entries
+   that its log marks as committed, and that mark reaches the disk with the next entry of the same leader. The barrier
+   is such an entry, and changes nothing. So whatever a call has written or shown is then kept by either member.
 """
 
 from __future__ import annotations
@@ -191,7 +194,7 @@ class EtcdStore:
     ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
     longer than ``timeout_s`` while etcd is slow. A thread calls ``on_change`` whenever :meth:`has_changed` may have
     become true. Reads skip the document ``forbidden_key``, because etcd refuses a range with any key that the user may
-    not read. It connects at the first call.
+    not read. ``needs_barriers``: see rule 8. It connects at the first call.
     """
 
     def __init__(
@@ -203,12 +206,14 @@ class EtcdStore:
         tls: TlsFiles | None = None,
         login: tuple[str, str] | None = None,
         forbidden_key: str = "",
+        needs_barriers: bool = False,
         adaptive: CallTimeout | None = None,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self._prefix = encode_key(prefix)
         self._forbidden_key = self._prefix + forbidden_key.encode() if forbidden_key else b""
+        self._needs_barriers = needs_barriers
         probe = {"success": [self._empty_range()]}
         self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
         self._decoder, self._tls = DocumentDecoder(), tls
@@ -310,6 +315,8 @@ class EtcdStore:
         confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
         try:
             answer = self._gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
+            if self._needs_barriers:
+                self._write_barrier(answer["header"]["raft_term"])
         except NoAnswerError as problem:
             self._backoff_until_s = now_s() + self._gateway.timeout_s
             self._bases.clear()
@@ -325,6 +332,12 @@ class EtcdStore:
             return self._data_loss
         self._highest_revision = max(self._highest_revision, revision)
         return answer
+
+    def _write_barrier(self, term: str) -> None:
+        """Add an entry to etcd's log. Raises NoAnswerError, also if the leader has changed since ``term``."""
+        delete_nothing = {"success": [_write_request("", self._prefix, None)]}
+        if self._gateway.call(TRANSACTION_PATH, delete_nothing, idempotent=True)["header"]["raft_term"] != term:
+            raise NoAnswerError("etcd has elected a leader during the call", sent=True)
 
     def _decode(self, found: dict[str, Any]) -> tuple[str, Document]:
         key, text = b64decode(found["key"])[len(self._prefix) :], b64decode(found.get("value", ""))
