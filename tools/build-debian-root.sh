@@ -12,7 +12,8 @@ suite=trixie
 downloads="" # packages that apt can later install without a network
 case ${1:-} in
 debian12 | debian13)
-    [ "$1" = debian13 ] || suite=bookworm
+    agents=fence-agents-ipmilan
+    [ "$1" = debian13 ] || suite=bookworm agents=fence-agents
     packages="systemd systemd-sysv dbus iproute2 procps kmod openssh-server curl man-db bash-completion needrestart"
     downloads="etcd-server etcd-client python3 python3-venv nftables" ;;
 engines) packages="systemd systemd-sysv systemd-container dbus iproute2 procps psmisc gawk busybox-static resource-agents
@@ -26,7 +27,7 @@ bind9 cups isc-dhcp-server tftpd-hpa nfs-kernel-server dovecot-imapd slapd opens
 drbd)
     suite=bookworm
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
-drbd-utils resource-agents postgresql" ;;
+drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-cffi-backend" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
 *) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker" >&2 && exit 2 ;;
 esac
@@ -37,5 +38,6 @@ mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
     ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --install-recommends --download-only $downloads"} \
+    ${downloads:+"--customize-hook=chroot \"\$1\" apt-get install -y --no-install-recommends --download-only ipmitool $agents"} \
     --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
 mv "$root.new" "$root"

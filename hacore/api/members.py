@@ -13,7 +13,7 @@ from hacore.api.store_access import StoreConnection, read, update
 from hacore.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.config.machine import load_config
 from hacore.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
-from hacore.documents.schema import MEMBERS, RESOURCES, RULES, STATUS, Settings, check_node, members_of
+from hacore.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATUS, Settings, check_node, members_of
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.explain.findings import Finding, refuse_failures
 from hacore.explain.history_store import record_command
@@ -72,6 +72,7 @@ def add_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) ->
     warnings = refuse_failures(check_corosync(cluster.directory))
 
     def change(snapshot: Snapshot) -> list[str]:
+        _refuse_pair(snapshot)
         if node in members_of(snapshot):
             raise RefusedError(f"{node} is already a node of this cluster")
         return [*members_of(snapshot), node]
@@ -80,7 +81,13 @@ def add_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) ->
 
 
 def remove_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
-    """Remove a node. Raises RefusedError while services may run on it, or if that would switch off a rule."""
+    """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
+
+    Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
+    """
+    _refuse_pair(read(cluster.store))
+    if node not in (nodes := members(cluster)) and _remove_etcd_member(cluster.directory, node, dry_run=dry_run):
+        return Membership(nodes)
 
     def change(snapshot: Snapshot) -> list[str]:
         require_member(snapshot, node)
@@ -88,7 +95,32 @@ def remove_member(cluster: StoreConnection, node: str, *, dry_run: bool = False)
         return [member for member in members_of(snapshot) if member != node]
 
     depends_on = (RESOURCES, RULES, STATUS, agent_lock_key(node))
-    return Membership(update(cluster.store, MEMBERS, change, depends_on, dry_run=dry_run))
+    nodes = update(cluster.store, MEMBERS, change, depends_on, dry_run=dry_run)
+    _remove_etcd_member(cluster.directory, node, dry_run=dry_run)
+    return Membership(nodes)
+
+
+def _remove_etcd_member(directory: Path, name: str, *, dry_run: bool) -> bool:
+    """Remove the etcd member with this name if it no longer runs, and return whether there was such a member."""
+    if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
+        return False
+    from hacore.config.credentials import is_authority_shared
+    from hacore.runtime.etcd_member import find_host, is_listening, load_backend, open_admin
+
+    if not is_authority_shared(directory):
+        return False
+    admin = open_admin(directory, load_backend(directory).endpoints)
+    for member in admin.list_members():
+        if member.name == name and not is_listening(find_host(member.peer_url)):
+            if not dry_run:
+                admin.remove(member.id)
+            return True
+    return False
+
+
+def _refuse_pair(snapshot: Snapshot) -> None:
+    if snapshot[PAIR_KEY].value:
+        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
 
 
 def check_member(cluster: StoreConnection, node: str) -> None:

@@ -45,7 +45,7 @@ def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, Pe
     peers = _find_peers(directory, config, snapshot)
     if config.is_local and not peers.is_local:  # an operator's machine, which is no node
         return {}
-    reports = ping_peers(peers, config)
+    reports = ping_peers(peers, config.node)
     extenders = {node: [peer for peer in reports if node in reports[peer].extended] for node in reports}
     return {
         node: PeerStatus(peers.listeners[node].port, sorted(report.addresses), extenders[node])

@@ -71,6 +71,9 @@ SECTIONS = {
         "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
         "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
         "doctor": LazyCommand("status_commands:doctor", "Check whether this machine is ready to be a node."),
+        "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
+        "backup": LazyCommand("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
+        "restore": LazyCommand("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
     },
     "Try, test and verify": {
         "local": LazyCommand("local_commands:local", "Run a demo or a whole cluster on this machine."),
@@ -85,10 +88,11 @@ HIDDEN = {
     "completion": LazyCommand("completion:completion"),
     "node": LazyCommand("node_commands:node"),
     "relay": LazyCommand("node_commands:relay"),
+    "takeover": LazyCommand("node_commands:takeover"),
     "tables": LazyCommand("protocol_commands:tables"),
 }
-"""Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node` and
-`relay`. `hacore protocol --help` names `tables`."""
+"""Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node`,
+`relay` and `takeover`. `hacore protocol --help` names `tables`."""
 
 COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, command in section.items()}
 

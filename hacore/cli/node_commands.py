@@ -1,4 +1,4 @@
-"""The commands that run on a node for itself: ``node``, ``notify``, ``relay`` and ``replica``.
+"""The commands that run on a node for itself: ``node``, ``notify``, ``relay``, ``replica`` and ``takeover``.
 
 Services and daemons wait for these commands, so this module imports little.
 """
@@ -52,9 +52,25 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
         members = read_members(directory)
         if name not in members:
             raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
+        if config.is_pair:
+            from hacore.runtime.takeover_host import refuse_second_store
+
+            refuse_second_store(directory)
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
     JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)
+
+
+@click.command(short_help="Watch the other machine of a pair (a systemd unit does this).")
+@click.pass_obj
+def takeover(directory: Path) -> None:
+    """Continue the store alone when the other machine of a pair is verified to be off, and rejoin after its takeover.
+
+    hacore-takeover.service runs this command. To take over by hand, run `hacore recover`.
+    """
+    with needs_extra("tls"):
+        from hacore.runtime.takeover_host import run_takeover
+    run_takeover(directory)
 
 
 NOTIFY_HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:

@@ -31,6 +31,7 @@ from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.status_commands import print_warnings
 from hacore.documents.schema import check_node
 from hacore.drivers.watchdogs.watchdog_info import WatchdogInfo
+from hacore.errors import StoreError
 from hacore.linux.own_process import handle_signals
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 
 JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
 
-LOGIN, such as root@alpha, is the machine on which `hacore create` was run. This machine gets its certificates from
+LOGIN, such as root@alpha, is any machine of the cluster. This machine gets its certificates and the authority from
 there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
 hacore. A node runs a member of etcd if `hacore create` was given its address, or if etcd has fewer than three.
 
@@ -51,6 +52,7 @@ Examples:
   hacore join root@alpha
   hacore join root@alpha --witness      the third machine of a cluster with two nodes
   hacore join root@alpha --replace      in place of a dead machine with the same name and address
+  hacore join --replace                 repair this machine's etcd member; its data is kept aside
   hacore join --invitation beta.json    without ssh; see `hacore member invite --help`
 """
 
@@ -60,7 +62,7 @@ Examples:
 @click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore member invite`; - for stdin.")
 @click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
 @click.option("--witness", is_flag=True, help="Run only a member of etcd.")
-@click.option("--replace", is_flag=True, help="Confirm that the machine that had this name is powered off.")
+@click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
 @yes_option
 @json_option
 @click.pass_obj
@@ -75,10 +77,11 @@ def join(
     yes: bool,
     as_json: bool,
 ) -> None:
+    from hacore.config.machine import load_config
     from hacore.config.template import find_host_name
 
     with needs_extra("tls"):
-        from hacore.api.setup.invitation import fetch_invitation, parse_invitation
+        from hacore.api.setup.invitation import fetch_invitation, invite_itself, parse_invitation
         from hacore.api.setup.join import join_cluster
     if login and file:
         raise click.UsageError("give either LOGIN or --invitation")
@@ -87,10 +90,14 @@ def join(
     if replace and not yes:
         if file and not file.seekable():
             raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
-        click.confirm("If the old machine is still running, its services will run twice. Is it off?", abort=True)
+        click.confirm(
+            "If another machine with this name is running, its services will run twice. Continue?", abort=True
+        )
     invitation = parse_invitation(file.read(), file.name) if file else None
     if login:
         invitation = fetch_invitation(login, name or find_host_name())
+    elif replace and not file and (invitation := invite_itself(directory)):
+        witness = not load_config(directory).node
     print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step), as_json)
 
 
@@ -98,16 +105,14 @@ def print_step(step: str) -> None:
     click.echo(step, err=True)
 
 
-def print_setup(setup: Setup, as_json: bool) -> None:
-    from hacore.api.setup import FAULT_TOLERANT_ETCD_MEMBERS
-
+def print_setup(setup: Setup, as_json: bool, next_step: str = "run `hacore join` on the next one") -> None:
     if not as_json:
         print_warnings(setup.warnings)
     lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
     if setup.etcd_members:
         lines.append(f"etcd runs on {', '.join(setup.etcd_members)}")
-    if 0 < len(setup.etcd_members) < FAULT_TOLERANT_ETCD_MEMBERS:
-        lines.append("the cluster cannot survive the loss of a machine yet; run `hacore join` on the next one")
+    if setup.lacks_machines:
+        lines.append(f"the cluster cannot survive the loss of a machine yet; {next_step}")
     print_answer(setup._asdict() | {"warnings": [asdict(warning) for warning in setup.warnings]}, lines, as_json)
 
 
@@ -144,7 +149,10 @@ def add(node: str, dry_run: bool) -> None:
 @click.argument("node")
 @dry_run_option
 def remove(node: str, dry_run: bool) -> None:
-    """Remove NODE from the cluster. This is refused while services may run on it."""
+    """Remove NODE from the cluster. This is refused while services may run on it.
+
+    Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off.
+    """
     print_membership(open_cluster().remove_member(node, dry_run=dry_run), dry_run=dry_run)
 
 
@@ -174,7 +182,7 @@ def replace(node: str, yes: bool) -> None:
 def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...]) -> None:
     """Print the certificates and passwords with which the machine NAME can join. List all its IP addresses.
 
-    Run this on the machine that has created the cluster. `hacore join LOGIN` does so over ssh. The output gives root on
+    Run this on any machine of the cluster. `hacore join LOGIN` does so over ssh. The output gives root on
     all nodes, so keep it secret, and delete it after use.
 
     \b
@@ -203,7 +211,7 @@ Create a cluster, with this machine as its first node. Run `hacore join` on the 
 
 With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's kernel
 module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give addresses
-to three or five nodes, or to two that a witness will join. The command can be repeated after an interruption. It
+to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an interruption. It
 refuses a machine whose etcd is in use.
 
 Without addresses, it only writes the nodes and the timing to the existing store that DIR/hacore.toml names: see
@@ -216,12 +224,13 @@ etcd; `hacore timing --preset NAME` compares them, and the timing can be changed
 \b
 Examples:
   hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
-  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --preset fast
+  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness --preset fast
+  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --pair devices.toml
   hacore create --node pve1 --node pve2 --node pve3           in an existing store
 """
 
 
-def _parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
+def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
     """Return the name and address of each node; the address is "" if none is given."""
     nodes = []
     for text in values:
@@ -239,19 +248,42 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -
     "nodes",
     multiple=True,
     required=True,
-    callback=_parse_nodes,
+    callback=parse_nodes,
     metavar="NAME[=ADDRESS]",
     help="A node, with the IP address of its etcd member; repeat for each one.",
+)
+@click.option("--witness", is_flag=True, help="With two nodes: a third machine will join as a witness.")
+@click.option(
+    "--pair",
+    "pair_file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
 )
 @preset_option
 @timing_option
 @json_option
 @click.pass_obj
-def create(directory: Path, nodes: list[tuple[str, str]], timing: dict[str, Any], as_json: bool) -> None:
-    if any(address for _, address in nodes):
+def create(
+    directory: Path,
+    *,
+    nodes: list[tuple[str, str]],
+    witness: bool,
+    pair_file: Path | None,
+    timing: dict[str, Any],
+    as_json: bool,
+) -> None:
+    if witness and pair_file:
+        raise click.UsageError("give either --witness or --pair")
+    if pair_file or any(address for _, address in nodes):
         with needs_extra("tls"):
+            from hacore.api.setup import PAIR_SIZE
             from hacore.api.setup.create import create_first_node
-        print_setup(create_first_node(directory, nodes, timing, print_step), as_json)
+        if len(nodes) == PAIR_SIZE and not (witness or pair_file):
+            raise click.ClickException(
+                "two machines alone survive no failure; add --witness if a third machine will join as a witness, or "
+                "--pair FILE if each can switch the other off: docs/howto/two-machines.md"
+            )
+        print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file), as_json)
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing), as_json)
 
@@ -356,8 +388,16 @@ def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Ro
     if bool(nodes) == bool(rotation):
         raise click.UsageError("--tls requires either --node NAME=ADDRESS for each node, or --rotate")
     with needs_extra("tls"):
-        from hacore.config.credentials import create_credentials, rotate_credentials
-    made = rotate_credentials(directory, rotation) if rotation else create_credentials(directory, nodes)
+        from hacore.api.setup.invitation import list_machines
+        from hacore.config.credentials import create_credentials, is_authority_shared, rotate_credentials
+    if rotation and is_authority_shared(directory):
+        try:
+            nodes = list_machines(directory)
+        except StoreError as problem:
+            if rotation != "certificates":  # a machine that is left out would lose the store
+                raise
+            print_step(f"{problem}; if a machine is missing below, run this command there, too")
+    made = rotate_credentials(directory, rotation, nodes) if rotation else create_credentials(directory, nodes)
     click.echo(f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}")
     click.echo("  Keep this directory secret, and back it up.")
     click.echo(f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}")

@@ -181,6 +181,8 @@ Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authori
 ETCD_DIRECTORY = Path("/etc/etcd")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
+AUTHORITY_FILES = ("root-password", "authority.pem")
+"""In this order, so that a machine which has the authority has both."""
 ETCD_MEMBER_NAME = "hacore-etcd-member"
 """A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
 etcd asks for no password."""
@@ -207,22 +209,34 @@ class Credentials(NamedTuple):
         return (self.home / f"{node}.tar").read_bytes()
 
 
-def create_credentials(directory: Path, addresses: Mapping[str, Sequence[str]]) -> Credentials:
+def create_credentials(
+    directory: Path, addresses: Mapping[str, Sequence[str]], *, with_authority: bool = False
+) -> Credentials:
     """Write the archives of the nodes whose addresses are given. An existing authority and passwords are kept.
 
-    Raises InvalidInputError if the authority's file is damaged.
+    ``with_authority`` adds the authority and root's password. Raises InvalidInputError if the authority is damaged.
     """
     names = {node: [node, *addresses[node]] for node in addresses}
-    return _write_archives(directory.absolute() / "authority", names, None)
+    return _write_archives(directory.absolute() / "authority", names, None, with_authority=with_authority)
 
 
-def rotate_credentials(directory: Path, rotation: Rotation) -> Credentials:
-    """Renew the certificates in all archives. Raises NotFoundError, RefusedError and InvalidInputError."""
+def rotate_credentials(directory: Path, rotation: Rotation, machines: Mapping[str, Sequence[str]] = {}) -> Credentials:
+    """Renew the certificates of ``machines``, for these and their earlier addresses; by default those in all archives.
+
+    Raises NotFoundError, RefusedError and InvalidInputError.
+    """
     home = directory.absolute() / "authority"
-    names = {path.stem: _names_in_archive(path) for path in sorted(home.glob("*.tar"))}
-    if not names:
+    machines = machines or {path.stem: [] for path in sorted(home.glob("*.tar"))}
+    if not machines or not has_authority(directory):
         raise NotFoundError(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
-    return _write_archives(home, names, rotation)
+    names = {name: [*dict.fromkeys([name, *read_addresses(directory, name), *machines[name]])] for name in machines}
+    return _write_archives(home, names, rotation, with_authority=is_authority_shared(directory))
+
+
+def is_authority_shared(directory: Path) -> bool:
+    """Whether machines get the authority with their archives, as in a cluster whose etcd hacore has set up."""
+    archives = (path.read_bytes() for path in directory.glob("authority/*.tar"))
+    return any(entry.name.endswith("/authority.pem") for archive in archives for entry, _ in _unpack(archive))
 
 
 def has_authority(directory: Path) -> bool:
@@ -244,12 +258,22 @@ def install_archive(directory: Path, archive: bytes, *, with_etcd: bool) -> None
     """Install a node's archive on this machine, ``with_etcd`` also the files of its etcd member. Raises OSError."""
     for entry, content in _unpack(archive):
         is_for_etcd = entry.uname == "etcd"
-        if with_etcd or not is_for_etcd:
+        if Path(entry.name).name not in AUTHORITY_FILES and (with_etcd or not is_for_etcd):
             place, user = ETCD_DIRECTORY if is_for_etcd else directory, pwd.getpwnam(entry.uname)
             if not place.exists():
                 place.mkdir()
                 place.chmod(0o755)  # whatever the umask is
             replace_file(place / Path(entry.name).name, content, 0o600, (user.pw_uid, user.pw_gid))
+
+
+def install_authority(directory: Path, node: str, archive: bytes) -> None:
+    """Install the authority in a node's archive, and keep the archive, from which renewals take the addresses."""
+    home = directory / "authority"
+    make_private_directory(home)
+    replace_private(home / f"{node}.tar", archive)
+    for entry, content in _unpack(archive):
+        if (name := Path(entry.name).name) in AUTHORITY_FILES:
+            replace_private(home / name, content)
 
 
 def has_same_passwords(directory: Path, archive: bytes) -> bool:
@@ -258,7 +282,9 @@ def has_same_passwords(directory: Path, archive: bytes) -> bool:
     return all(path.exists() and path.read_bytes() == contents[path] for path in map(directory.joinpath, PASSWORDS))
 
 
-def _write_archives(home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None) -> Credentials:
+def _write_archives(
+    home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None, *, with_authority: bool
+) -> Credentials:
     make_private_directory(home)
     now, path = datetime.now(UTC), home / "authority.pem"
     with os.fdopen(open_lock_file(home / "lock")) as lock:
@@ -266,9 +292,11 @@ def _write_archives(home: Path, names: Mapping[str, Sequence[str]], rotation: Ro
         authority = _rotate(_load_authority(path, now), rotation, now)
         if rotation or not path.exists():
             replace_private(path, authority.to_pem())
-        passwords = [] if rotation else list(_make_passwords(home.parent, home))
+        common = [] if rotation else list(_make_passwords(home.parent, home))
+        if with_authority:
+            common += [ArchivedFile(home / name, (home / name).read_bytes()) for name in AUTHORITY_FILES]
         for node in names:
-            files = [*_certificate_files(home.parent, authority, names[node], now), *passwords]
+            files = [*_certificate_files(home.parent, authority, names[node], now), *common]
             replace_private(home / f"{node}.tar", _pack(files, now))
     return Credentials(home, names, authority.certificate.not_valid_after_utc, authority.expiry(now))
 
@@ -279,7 +307,7 @@ def _load_authority(path: Path, now: datetime) -> CertificateAuthority:
     try:
         return CertificateAuthority.from_pem(path.read_bytes())
     except (ValueError, TypeError) as problem:
-        raise InvalidInputError(f"{path} has no certificate authority ({problem}); restore it from a backup") from None
+        raise InvalidInputError(f"{path} has no certificate authority ({problem}); copy it from another node") from None
 
 
 def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: datetime) -> CertificateAuthority:

@@ -44,7 +44,7 @@ from typing import Annotated, Literal, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from hacore.config.store_backends import STORE_ENGINES, SqliteBackend, StoreBackend
+from hacore.config.store_backends import STORE_ENGINES, EtcdBackend, SqliteBackend, StoreBackend
 from hacore.drivers.plugins import PluginError
 from hacore.drivers.stores import Store
 from hacore.drivers.watchdogs import HardwareWatchdog, watchdog_info
@@ -120,6 +120,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     store: StoreBackend = msgspec.field(default_factory=SqliteBackend)
     watchdog: WatchdogDevice = msgspec.field(default_factory=WatchdogDevice)
     peers: PeerSettings = msgspec.field(default_factory=PeerSettings)
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether the cluster has only two machines, of which either may take over."""
+        return isinstance(self.store, EtcdBackend) and self.store.pair
 
     @property
     def is_local(self) -> bool:

@@ -18,7 +18,7 @@ TEMPLATE = """\
 
 node = {node}   # this machine's name in the cluster
 state = {state}   # sockets, locks and traces of its daemons, for root only
-# notify = "hacore -C {directory} notify"   # mail and webhooks, or another command for events: docs/deploy.md
+{notify}   # mail and webhooks, or another command for events: docs/deploy.md
 # accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/deploy.md
 
 [store]                     # the same on all nodes
@@ -41,6 +41,8 @@ endpoints = {endpoints}   # this machine's own member first
 # prefix = "/hacore/"                       # all keys of this cluster begin with it
 """
 
+PAIR_SETTING = "pair = true                                 # two machines; never change this\n"
+
 SECURE_SETTINGS = """\
 ca = "ca.pem"                               # these files are in this directory
 cert = "client.pem"
@@ -60,18 +62,22 @@ def format_config(
     engine: str = "etcd",
     watchdog: str = "auto",
     state: str = "/var/lib/hacore",
+    notify: str = "",
+    is_pair: bool = False,
 ) -> str:
     """Return the text of the file for ``directory``. Raises InvalidInputError.
 
-    ``node`` defaults to the host name. ``endpoints`` apply to the engine etcd only.
+    ``node`` defaults to the host name. ``endpoints`` and ``is_pair`` apply to the engine etcd only.
     """
     node = check_node(node or find_host_name())
+    store = _store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"])
+    example = f'# notify = "hacore -C {directory.absolute()} notify"'
     text = TEMPLATE.format(
-        directory=directory.absolute(),
+        notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
         node=json.dumps(node),
         state=json.dumps(state),
         engine=json.dumps(engine),
-        store=_store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"]),
+        store=store + PAIR_SETTING if is_pair else store,
         watchdog=json.dumps(watchdog),
     )
     parse_config(text, directory / CONFIG_NAME)

@@ -82,6 +82,15 @@ def replace_file(path: Path, content: bytes, mode: int, owner: tuple[int, int] |
     new.replace(path)
 
 
+def sync_directory(path: Path) -> None:
+    """Wait until the files that were added to a directory, or removed from it, are so on disk. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def make_private_directory(path: Path) -> None:
     """Create a directory that only this user may access, unless it exists. Raises OSError."""
     if not path.is_dir():  # mkdir waits for the disk even if the directory exists

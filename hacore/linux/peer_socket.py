@@ -12,6 +12,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Literal, NamedTuple, TypeAlias
 
 import ifaddr
@@ -104,6 +105,15 @@ class PeerSocket:
 
 def _sign(secret: str, body: bytes) -> bytes:
     return hmac.digest(secret.encode(), body, "sha256")
+
+
+def has_carrier(address: str) -> bool:
+    """Whether an interface with this address has a link. A network manager may remove the address with the link."""
+    for adapter in ifaddr.get_adapters():
+        if address in {entry.ip if isinstance(entry.ip, str) else entry.ip[0] for entry in adapter.ips}:
+            with suppress(OSError):  # the interface is down
+                return Path("/sys/class/net", adapter.name.partition(":")[0], "carrier").read_text() == "1\n"
+    return False
 
 
 def find_addresses() -> list[str]:

@@ -99,12 +99,15 @@ class PeerDirectory(msgspec.Struct, frozen=True):
         """Whether all nodes are on one machine."""
         return all(listener.addresses == [LOOPBACK] for listener in self.listeners.values())
 
+    def for_pings(self) -> PeerDirectory:
+        """Return the directory without the key for leases."""
+        return PeerDirectory(self.keys._replace(lease=""), self.listeners)
+
     def save(self, home: Path) -> None:
         """Replace both copies. Raises OSError."""
         replace_private(home / COPY_NAME, msgspec.json.encode(self))
         make_private_directory(home / MONITOR_DIRECTORY)
-        for_pings = PeerDirectory(self.keys._replace(lease=""), self.listeners)
-        replace_file(home / MONITOR_DIRECTORY / COPY_NAME, msgspec.json.encode(for_pings), 0o640)
+        replace_file(home / MONITOR_DIRECTORY / COPY_NAME, msgspec.json.encode(self.for_pings()), 0o640)
 
     def find_endpoints(self, node: str, sender: str) -> list[Endpoint]:
         """Return where ``sender`` may reach the CRM of ``node``. A node reaches itself even without a network."""
@@ -272,14 +275,14 @@ def request_round(directory: PeerDirectory, config: Config, node: str) -> None:
             socket.send(PeerMessage("ping", "", node, "", 0, wants_round=True), endpoint)
 
 
-def ping_peers(directory: PeerDirectory, config: Config) -> dict[str, PeerReport]:
+def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerReport]:
     """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
     reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}
     waiting = dict(
-        enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, config.node))
+        enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, own_node))
     )
     nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
-    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
+    with closing(PeerSocket(lambda: directory.keys, is_local=directory.is_local)) as socket:
         for number, (node, endpoint) in waiting.items():
             socket.send(PeerMessage("ping", "", node, nonce, number), endpoint)
         while waiting and (left_s := until_s - now_s()) > 0 and select.select([socket], [], [], left_s)[0]:

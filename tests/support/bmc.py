@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,6 +35,13 @@ class PowerSwitch:
             **{"ip": "127.0.0.1", "ipport": str(self.port), "username": USER, "password": PASSWORD},
             **{"lanplus": "1", "cipher": "3"},
         }
+
+
+def point_guide_to_bmcs(script: str, address: str, switches: Iterable[PowerSwitch]) -> str:
+    """Replace the BMCs of docs/howto/two-machines.md by these."""
+    for number, switch in enumerate(switches, 1):
+        script = script.replace(f'"10.0.9.{number}"', f'"{address}", ipport = "{switch.port}"')
+    return script.replace("change-me", PASSWORD)
 
 
 @contextmanager

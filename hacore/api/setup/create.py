@@ -6,91 +6,130 @@ lists their etcd members. Each step is skipped or harmless if it was done before
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
+from hacore.api.cluster import Cluster
+from hacore.api.cluster_file import read_cluster_file
 from hacore.api.members import check_node_names, create_cluster
 from hacore.api.setup import (
-    CLIENT_PORT,
-    PEER_PORT,
-    USE_EXISTING_ADVICE,
+    PAIR_SIZE,
+    CommonSettings,
     Report,
     Setup,
-    check_etcd_unused,
     check_system,
-    format_url,
-    has_etcd_data,
-    has_etcd_joined,
-    is_etcd_configured,
-    open_admin,
-    start_etcd_member,
+    read_origin,
     start_node,
+    write_origin,
 )
+from hacore.api.store_access import update
 from hacore.config.credentials import (
     create_credentials,
     has_authority,
     install_archive,
     read_addresses,
-    read_root_password,
 )
-from hacore.config.directory import OPERATOR_TIMEOUT_S, check_timing_names, read_members, timing_of
+from hacore.config.directory import check_timing_names, read_members, timing_of
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.config.template import format_config, write_config
-from hacore.documents.schema import Settings
+from hacore.documents.schema import PAIR_KEY, Settings, dump
+from hacore.drivers.fence_agents import PowerError, query_status
 from hacore.errors import InvalidInputError, RefusedError
+from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import find_addresses
+from hacore.runtime.etcd_member import (
+    CLIENT_PORT,
+    PEER_PORT,
+    USE_EXISTING_ADVICE,
+    check_etcd_unused,
+    format_url,
+    has_etcd_data,
+    has_etcd_joined,
+    is_etcd_configured,
+    is_listening,
+    load_backend,
+    open_admin,
+    start_etcd_member,
+)
+
+DEVICE_TIMEOUT_S = 20.0
+WITNESS_ADVICE = "or use --witness, and join a third machine as a witness"
 
 
 def create_first_node(
-    directory: Path, nodes: Sequence[tuple[str, str]], timing: Mapping[str, float], report: Report = lambda _: None
+    directory: Path,
+    nodes: Sequence[tuple[str, str]],
+    timing: Mapping[str, float],
+    report: Report = lambda _: None,
+    *,
+    pair_file: Path | None = None,
 ) -> Setup:
     """Set this machine up as the first node of a new cluster. Needs root, systemd, etcd-server and ``hacore[tls]``.
 
     ``nodes`` are names, each with the IP address of its etcd member, or with "". This machine is the node that has one
-    of its addresses. ``timing`` has changes to the defaults. ``report`` is called at each step.
+    of its addresses. ``timing`` has changes to the defaults. ``report`` is called at each step. Two nodes need a
+    witness, unless ``pair_file`` is a cluster file with their fence devices.
 
     Raises InvalidInputError and RefusedError before anything is changed. Later it raises StoreError and
     OperationFailedError, or RefusedError if a check of the doctor fails; it can then be called again.
     """
     names, etcd_addresses = [name for name, _ in nodes], {name: address for name, address in nodes if address}
     check_node_names(names)
-    node, endpoints = (
-        _find_own_node(etcd_addresses),
-        [format_url(address, CLIENT_PORT) for address in etcd_addresses.values()],
-    )
     check_timing_names(timing)
     timing_of(Settings(timing={**EtcdBackend.timing, **timing}))
-    check_system(directory)
-    _check_machine(directory, node, etcd_addresses, endpoints)
-
-    report("making certificates and passwords")
-    directory.mkdir(exist_ok=True)
-    directory.chmod(0o755)  # for the servers of metrics and the status page
-    planned = {
-        other: [address] for other, address in etcd_addresses.items() if address not in read_addresses(directory, other)
-    }
-    archive = create_credentials(directory, planned | {node: find_addresses()}).read_archive(node)
-    install_archive(directory, archive, with_etcd=True)
-    if not (directory / CONFIG_NAME).exists():
-        write_config(directory, format_config(directory, node=node, endpoints=endpoints))
-
-    report("starting etcd, and creating its users")
-    start_etcd_member(node, etcd_addresses[node], {node: format_url(etcd_addresses[node], PEER_PORT)})
-    admin = open_admin(directory, [format_url(etcd_addresses[node], CLIENT_PORT)], read_root_password(directory))
-    store = load_config(directory).store
-    assert isinstance(store, EtcdBackend)
-    admin.set_up_users(store.list_users(directory))
-
+    if pair_file:
+        _check_pair(names, pair_file)
+    voters = start_first_member(directory, etcd_addresses, CommonSettings(is_pair=bool(pair_file)), "", report)
     if read_members(directory):
         report("the cluster exists; its nodes and its timing were not changed")
     else:
         create_cluster(directory, names, timing)
-    return start_node(
-        directory, [etcd_member.name for etcd_member in admin.list_members() if not etcd_member.is_learner], report
-    )
+    if pair_file:
+        with Cluster.open(directory) as cluster:
+            cluster.apply(pair_file)
+            update(cluster.store, PAIR_KEY, lambda _: True)
+    return start_node(directory, voters, report)
+
+
+def _check_pair(names: list[str], path: Path) -> None:
+    """Raise an error unless there are two nodes, and the file has fence devices that report both as on."""
+    if len(names) != PAIR_SIZE:
+        raise InvalidInputError("a pair has two nodes; more nodes need no fence devices, so leave out --pair")
+    devices = read_cluster_file(path).fence_devices
+    for node in names:
+        if not devices.get(node):
+            raise RefusedError(f"{path} has no fence device for {node}; add one, {WITNESS_ADVICE}")
+        for device in devices[node]:
+            try:
+                if query_status(dump(device), now_s() + DEVICE_TIMEOUT_S) != "on":
+                    raise RefusedError(f"the fence device of {node} reports off; switch {node} on, or correct {path}")
+            except PowerError as problem:
+                raise RefusedError(f"the fence device of {node} fails: {problem}; fix that, {WITNESS_ADVICE}") from None
+
+
+def start_first_member(
+    directory: Path, addresses: Mapping[str, str], common: CommonSettings, origin: str, report: Report
+) -> list[str]:
+    """Set up an empty store for etcd members with these addresses, by node. Returns the members that vote so far."""
+    node, endpoints = _find_own_node(addresses), [format_url(address, CLIENT_PORT) for address in addresses.values()]
+    check_system(directory)
+    _check_config(directory, node, endpoints, common, origin)
+    _check_etcd(directory, addresses)
+
+    report("making certificates and passwords")
+    directory.mkdir(exist_ok=True)
+    directory.chmod(0o755)  # for the servers of metrics and the status page
+    write_origin(directory, origin)
+    planned = {name: [address] for name, address in addresses.items() if address not in read_addresses(directory, name)}
+    credentials = create_credentials(directory, planned | {node: find_addresses()}, with_authority=True)
+    install_archive(directory, credentials.read_archive(node), with_etcd=True)
+    common.install(directory, node, endpoints)
+
+    report("starting etcd, and creating its users")
+    start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)})
+    admin = open_admin(directory, [format_url(addresses[node], CLIENT_PORT)])
+    admin.set_up_users(load_backend(directory).list_users(directory))
+    return [member.name for member in admin.list_members() if not member.is_learner]
 
 
 def _find_own_node(etcd_addresses: Mapping[str, str]) -> str:
@@ -105,25 +144,28 @@ def _find_own_node(etcd_addresses: Mapping[str, str]) -> str:
     return own[0]
 
 
-def _check_machine(directory: Path, node: str, etcd_addresses: Mapping[str, str], endpoints: list[str]) -> None:
-    """Raise RefusedError unless this machine is empty, or has what an earlier run with these addresses has left."""
+def _check_config(directory: Path, node: str, endpoints: list[str], common: CommonSettings, origin: str) -> None:
+    """Raise RefusedError if there is a hacore.toml that no earlier run of this command has left."""
     path, config = directory / CONFIG_NAME, load_config(directory)
-    if path.exists():
-        listed = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
-        if not has_authority(directory) or config.node != node:
-            raise RefusedError(
-                f"{path} belongs to another cluster, or to a machine that has joined one; {USE_EXISTING_ADVICE}"
-            )
-        if missing := [url for url in endpoints if url not in listed]:
-            raise RefusedError(
-                f"{path} does not list {missing[0]}; correct its `endpoints` on each node, or this command"
-            )
-    if not (path.exists() and is_etcd_configured()):
+    if not path.exists():
+        return
+    is_same = (config.node, config.is_pair, read_origin(directory)) == (node, common.is_pair, origin)
+    if not (is_same and has_authority(directory)):
+        raise RefusedError(
+            f"{path} belongs to another cluster, or to a machine that has joined one; {USE_EXISTING_ADVICE}"
+        )
+    if missing := [url for url in endpoints if url not in load_backend(directory).endpoints]:
+        raise RefusedError(f"{path} does not list {missing[0]}; correct its `endpoints` on each node, or this command")
+
+
+def _check_etcd(directory: Path, etcd_addresses: Mapping[str, str]) -> None:
+    """Raise RefusedError if a new etcd would take the place of another one, here or on the other machines."""
+    if not ((directory / CONFIG_NAME).exists() and is_etcd_configured()):
         check_etcd_unused()
     if has_etcd_data():
         return
     if has_etcd_joined():
         raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
     for other, address in etcd_addresses.items():
-        with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
+        if is_listening(address):
             raise RefusedError(f"{other} already runs a member of etcd; to join its cluster, see `hacore join --help`")

@@ -1,4 +1,4 @@
-"""What a machine needs to join a cluster, and how it gets that from the machine with the certificate authority."""
+"""What a machine needs to join a cluster, and how it gets that from any machine of that cluster."""
 
 from __future__ import annotations
 
@@ -7,17 +7,19 @@ import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import msgspec
 
+from hacore.api.setup import CommonSettings
 from hacore.config.credentials import create_credentials, has_authority, read_addresses, read_root_password
-from hacore.config.directory import read_members
+from hacore.config.directory import read_documents, read_members
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import check_node
+from hacore.documents.schema import check_node, members_of
+from hacore.documents.validation import DocumentFilter
 from hacore.errors import InvalidInputError, OperationFailedError, RefusedError
 from hacore.linux.peer_socket import find_addresses
+from hacore.runtime.etcd_member import find_host, load_backend, open_admin, read_setting
 
 
 class Invitation(msgspec.Struct, frozen=True):
@@ -29,9 +31,10 @@ class Invitation(msgspec.Struct, frozen=True):
     nodes: list[str]
     endpoints: list[str]
     root_password: str
-    """For adding the etcd member. The machine does not keep it."""
+    """For adding the etcd member, because the archives of version 0.1.0 lack it."""
     archive: bytes
     """The machine's certificates and passwords: see :mod:`hacore.config.credentials`."""
+    common: CommonSettings = msgspec.field(default_factory=CommonSettings)
 
     def to_json(self) -> bytes:
         return msgspec.json.encode(self)
@@ -43,17 +46,34 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
     if not isinstance(store, EtcdBackend) or not has_authority(directory):
         raise RefusedError(
             f"{socket.gethostname()} has no certificate authority in {directory}; "
-            "use the machine on which `hacore create` was run, or restore that directory from its backup"
+            "use another node, or if none has it, see docs/howto/backup.md"
         )
-    nodes = read_members(directory)
-    etcd_addresses = {urlsplit(url).hostname for url in store.endpoints} & set(addresses)
+    snapshot = DocumentFilter().apply(read_documents(directory, ""))
+    nodes = members_of(snapshot)
+    if store.pair and name not in nodes:
+        raise RefusedError(f"a pair has only its two machines; to replace one, add --name {' or '.join(nodes)}")
+    etcd_addresses = {find_host(url) for url in store.endpoints} & set(addresses)
     for other in nodes:
         if other != name and (shared := etcd_addresses & set(read_addresses(directory, other))):
             raise RefusedError(f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}")
     # Renewals copy the addresses from here, so a machine with a wrong name must not displace those of the right one.
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
-    archive = create_credentials(directory, {name: known}).read_archive(name)
-    return Invitation(name, known, nodes, [*store.endpoints], read_root_password(directory), archive)
+    archive = create_credentials(directory, {name: known}, with_authority=True).read_archive(name)
+    common = CommonSettings.read(directory, snapshot)
+    return Invitation(name, known, nodes, [*store.endpoints], read_root_password(directory), archive, common)
+
+
+def invite_itself(directory: Path) -> Invitation | None:
+    """Return an invitation for this machine; None unless it has an etcd member, and the authority."""
+    name = read_setting("ETCD_NAME")
+    return invite(directory, name, find_addresses()) if name and has_authority(directory) else None
+
+
+def list_machines(directory: Path) -> dict[str, list[str]]:
+    """Return the nodes and witnesses, each with the address of its etcd member, if it has one. Raises StoreError."""
+    machines: dict[str, list[str]] = {node: [] for node in read_members(directory)}
+    members = open_admin(directory, load_backend(directory).endpoints).list_members()
+    return machines | {member.name: [find_host(member.peer_url)] for member in members if member.name}
 
 
 def fetch_invitation(login: str, name: str) -> Invitation:

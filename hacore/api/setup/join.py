@@ -4,37 +4,44 @@ from __future__ import annotations
 
 import socket
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from hacore.api.cluster import Cluster
 from hacore.api.doctor import check_registration
 from hacore.api.setup import (
-    CLIENT_PORT,
-    DATA_DIRECTORY,
     FAULT_TOLERANT_ETCD_MEMBERS,
-    PEER_PORT,
     Report,
     Setup,
-    check_etcd_unused,
     check_system,
-    format_url,
-    has_etcd_authority_of,
-    has_etcd_data,
-    is_etcd_configured,
-    open_admin,
-    start_etcd_member,
     start_node,
     summarise,
+    write_origin,
 )
 from hacore.api.setup.invitation import Invitation
 from hacore.api.store_access import read
-from hacore.config.credentials import has_same_passwords, install_archive
+from hacore.config.credentials import has_same_passwords, install_archive, install_authority
 from hacore.config.machine import CONFIG_NAME, load_config
-from hacore.config.template import format_config, format_witness_config, write_config
+from hacore.config.template import format_witness_config, write_config
 from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.explain.findings import refuse_failures
 from hacore.linux.peer_socket import find_addresses
+from hacore.runtime.etcd_member import (
+    CLIENT_PORT,
+    DATA_DIRECTORY,
+    PEER_PORT,
+    add_member,
+    check_etcd_unused,
+    find_host,
+    find_member,
+    format_url,
+    has_etcd_authority_of,
+    has_etcd_data,
+    has_quorum,
+    is_etcd_configured,
+    lock_member,
+    open_admin,
+    put_data_aside,
+)
 
 REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"
 
@@ -51,14 +58,15 @@ def join_cluster(
 
     A node also runs an etcd member if `hacore create` was given its address, or if etcd has fewer than three. Without
     an invitation, hacore.toml must name the store, and etcd is left alone. ``replaces`` confirms that an earlier
-    machine with this name is off; otherwise its services run twice. ``report`` is called at each step.
+    machine with this name is off; otherwise its services run twice. It also replaces this machine's etcd member if
+    that does not work. ``report`` is called at each step.
 
     Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
     """
     check_system(directory)
     if invitation is None:
         if is_witness or not load_config(directory).node:
-            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@FIRST-NODE`")
+            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@NODE`")
         _add_node(directory, replaces, report)
         return start_node(directory, [], report)
 
@@ -71,6 +79,7 @@ def join_cluster(
     if address:
         _check_etcd_member(directory, address, etcd_members, replaces)
     if is_new := not (directory / CONFIG_NAME).exists():
+        write_origin(directory, "join")
         _write_config(directory, invitation, etcd_members, address, is_witness)
     try:
         if not is_witness:
@@ -79,10 +88,14 @@ def join_cluster(
         if is_new:  # the name is taken, so this machine may join with another one
             (directory / CONFIG_NAME).unlink()
         raise
+    install_authority(directory, invitation.name, invitation.archive)
     if address:
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
-        _add_etcd_member(admin, invitation.name, address)
+        with lock_member():
+            if replaces and DATA_DIRECTORY.exists() and not has_quorum(directory, address):
+                _discard_member(admin, address, report)
+            add_member(admin, invitation.name, address)
     names = [
         etcd_member.name
         for etcd_member in admin.list_members()
@@ -95,6 +108,8 @@ def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool)
     if not set(invitation.addresses) & set(find_addresses()):
         addresses = ", ".join(invitation.addresses)
         raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore member invite -h`")
+    if invitation.common.is_pair and not {*map(find_host, invitation.endpoints)} & {*find_addresses()}:
+        raise RefusedError(f"a machine of a pair keeps its address; give this one that of the old {invitation.name}")
     if is_witness and (name := invitation.name) in invitation.nodes:
         raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore member remove {name}`")
     if not (path := directory / CONFIG_NAME).exists():
@@ -110,10 +125,7 @@ def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool)
 
 def _choose_address(invitation: Invitation, etcd_members: list[EtcdMember], is_witness: bool) -> str:
     """Return the address of this machine's etcd member; "" if it has none."""
-    hosts = [
-        urlsplit(url).hostname or ""
-        for url in (*(etcd_member.peer_url for etcd_member in etcd_members), *invitation.endpoints)
-    ]
+    hosts = [find_host(url) for url in (*(etcd_member.peer_url for etcd_member in etcd_members), *invitation.endpoints)]
     address = next((host for host in hosts if host in find_addresses()), "")
     if not address and (is_witness or len(etcd_members) < FAULT_TOLERANT_ETCD_MEMBERS):
         with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -129,9 +141,9 @@ def _check_etcd_member(directory: Path, address: str, etcd_members: list[EtcdMem
     is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
     if not (is_same_cluster and is_etcd_configured()):
         check_etcd_unused()
-    listed = _find_etcd_member(etcd_members, address)
-    if has_etcd_data() and not listed:
-        raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; stop etcd, and move the directory away")
+    listed = find_member(etcd_members, address)
+    if has_etcd_data() and not listed and not replaces:
+        raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; to put that aside, add --replace")
     if not has_etcd_data() and listed and listed.name and not replaces:
         raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
 
@@ -150,7 +162,7 @@ def _write_config(
     if is_witness:
         write_config(directory, format_witness_config(endpoints))
     else:
-        write_config(directory, format_config(directory, node=invitation.name, endpoints=endpoints))
+        invitation.common.install(directory, invitation.name, endpoints)
 
 
 def _add_node(directory: Path, replaces: bool, report: Report) -> None:
@@ -164,18 +176,9 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
         refuse_failures(check_registration(directory, node, read(cluster.store)))
 
 
-def _add_etcd_member(admin: EtcdAdmin, name: str, address: str) -> None:
-    """Add this machine's etcd member as a learner, start it, and promote it."""
-    # An etcd member that has lost its data must get a new id: under the old one, it could vote twice in an election.
-    peer_url = format_url(address, PEER_PORT)
-    if not has_etcd_data() and (old := _find_etcd_member(admin.list_members(), address)) and old.name:
-        admin.remove(old.id)
-    others = [etcd_member for etcd_member in admin.add_learner(peer_url) if etcd_member.peer_url != peer_url]
-    start_etcd_member(name, address, {other.name or other.id: other.peer_url for other in others} | {name: peer_url})
-    admin.promote(peer_url)
-
-
-def _find_etcd_member(etcd_members: list[EtcdMember], address: str) -> EtcdMember | None:
-    return next(
-        (etcd_member for etcd_member in etcd_members if etcd_member.peer_url == format_url(address, PEER_PORT)), None
-    )
+def _discard_member(admin: EtcdAdmin, address: str, report: Report) -> None:
+    """Remove this machine's etcd member, and put its data aside."""
+    # The removal needs a quorum, so it shows that the others have all data.
+    if damaged := find_member(admin.list_members(), address):
+        admin.remove(damaged.id)
+    report(f"the data of the old etcd member is now in {put_data_aside()}")

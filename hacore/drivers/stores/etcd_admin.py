@@ -8,6 +8,7 @@ of the last compaction not at all.
 
 from __future__ import annotations
 
+import json
 import time
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
@@ -157,6 +158,15 @@ def _add_user(call: Call, name: str, user: EtcdUser) -> None:
 
 def _list_etcd_members(call: Call) -> list[EtcdMember]:
     return parse_etcd_members(call("cluster/member/list", {}))
+
+
+def read_known_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) -> list[EtcdMember]:
+    """Return the list that an etcd member shows to its peers, also without a quorum; empty if it does not answer."""
+    gateway = Gateway((peer_url,), timeout_s, tls=tls, login=None, probe={}, adaptive=None)
+    with closing(gateway), suppress(NoAnswerError, StoreError, ValueError):
+        listed = json.loads(gateway.fetch(gateway.endpoints[0], "/members").text)
+        return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
+    return []
 
 
 def parse_etcd_members(answer: Message) -> list[EtcdMember]:

@@ -76,6 +76,10 @@ class Network:
         """Drop all packets to a TCP port of ``receiver``."""
         self._filter(receiver, [f"tcp dport {port} drop"])
 
+    def drop_datagrams(self, receiver: int, source_port: int) -> None:
+        """Drop all packets from a UDP port to ``receiver``."""
+        self._filter(receiver, [f"udp sport {source_port} drop"])
+
     def drop_data(self, receiver: int) -> None:
         """Drop the TCP segments to ``receiver`` that are longer than a SYN: connections open, but deliver nothing."""
         self._filter(receiver, ["ip protocol tcp ip length > 60 drop"])

@@ -31,7 +31,6 @@ def release() -> int:
 @pytest.fixture
 def cluster(tmp_path: Path, package: Path, release: int) -> Iterator[DeployedCluster]:
     with ExitStack() as cleanup:
-        cluster = DeployedCluster(tmp_path, cleanup, package, release)
+        cluster = DeployedCluster(tmp_path, cleanup, package, release, 3)
         yield cluster
-        for machine in cluster.running_machines().values():  # pytest shows this after a failure
-            print(machine.run("journalctl -u 'hacore*' -n 25; journalctl -u etcd -n 3 | cut -c -400").stdout)
+        cluster.print_journals()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 
@@ -54,6 +56,30 @@ END
 chmod +x usr/local/sbin/modprobe
 """
 
+KILL_AT_CALL = """
+import os, subprocess, sys
+from hacore.api import doctor
+from hacore.cli import main
+from hacore.drivers.stores.etcd_gateway import Gateway
+
+left = int(sys.argv.pop(1))
+
+def count(function):
+    def counted(*arguments, **options):
+        global left
+        answer = function(*arguments, **options)
+        left -= 1
+        if not left:
+            os._exit(99)
+        return answer
+    return counted
+
+os.replace, subprocess.run, Gateway.call = map(count, (os.replace, subprocess.run, Gateway.call))
+doctor.run_checks = lambda _: os._exit(0)
+main()
+"""
+"""Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
+
 
 def read_steps(page: Path) -> list[tuple[str, list[str]]]:
     """Return the sections whose headings name machines."""
@@ -67,7 +93,7 @@ def read_blocks(page: Path, title: str) -> list[str]:
 class DeployedCluster:
     """The machines of the guide. Each has the current directory /srv/hacore with the package, and /srv/shared."""
 
-    def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int) -> None:
+    def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
         self.checkout, self.shared = path / "checkout", path / "shared"
         self._path, self._cleanup, self._package, self._root = path, cleanup, package, ROOTS[release]
         for directory in (self.checkout, self.shared):
@@ -76,11 +102,11 @@ class DeployedCluster:
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.shared / "key"], check=True)
         self.net = cleanup.enter_context(closing(Network(len(NAMES))))
         self.machines: dict[str, Machine] = {}
-        for name in NAMES[:3]:
+        for name in NAMES[:size]:
             self.add_empty_machine(name)
 
     def add_empty_machine(self, name: str) -> None:
-        path = self._path / (f"new-{name}" if name in self.machines else name)
+        path = Path(mkdtemp(prefix=name, dir=self._path))
         prefix = self.net.command_prefix(NAMES.index(name))
         places = {"root": self._root, "checkout": self.checkout, "shared": self.shared}
         machine = Machine(name, path, prefix, DEBIAN_BOOT_SCRIPT, prepare=PREPARE, subnet=self.net.subnet, **places)
@@ -118,6 +144,29 @@ class DeployedCluster:
             for name in [name for name in self.machines if name in comment or "each" in comment]:
                 self.run_ok(name, command)
                 after_each(name, command)
+
+    def interrupt_at_each_step(self, name: str, command: str) -> int:
+        """Repeat a command, and end it one step later each time, until it is done. Return the number of runs."""
+        (self.shared / "kill.py").write_text(KILL_AT_CALL)
+        for calls in range(1, 200):
+            killed = self.run(
+                name, command.replace("hacore", f"/usr/lib/hacore/bin/python ../shared/kill.py {calls}", 1)
+            )
+            assert killed.returncode in {0, 99}, (calls, killed.stderr)
+            if not killed.returncode:
+                return calls
+        raise AssertionError(f"{command} does not end")
+
+    def list_voters(self, name: str) -> list[str]:
+        """Return the etcd members that vote, as the member on this machine lists them; none if that does not run."""
+        files = "--cacert /etc/etcd/ca.pem --cert /etc/etcd/member.pem --key /etc/etcd/member.key"
+        listed = self.run(name, f"curl -fsm 10 --http1.1 {files} https://10.0.0.{NAMES.index(name) + 1}:2380/members")
+        return sorted(it.get("name", "") for it in json.loads(listed.stdout or "[]") if not it.get("isLearner"))
+
+    def destroy(self, name: str) -> None:
+        """Cut a machine's power, and put an empty one in its place."""
+        self.machines[name].power_off()
+        self.add_empty_machine(name)
 
     def set_version(self, version: str) -> None:
         """Replace the package by one with another version, and offer that to `apt upgrade`, too."""
@@ -177,6 +226,11 @@ class DeployedCluster:
 
     def reset_machines(self) -> set[str]:
         return {name for name, machine in self.machines.items() if machine.watchdog.expired_s()}
+
+    def print_journals(self) -> None:
+        """Print the last lines, which pytest shows after a failure."""
+        for machine in self.running_machines().values():
+            print(machine.run("journalctl -u 'hacore*' -n 25; journalctl -u etcd -n 3 | cut -c -400").stdout)
 
     def check_traces(self) -> None:
         """Check the traces of all daemons."""

@@ -32,8 +32,6 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     check_renewal(cluster)
     replace_machine(cluster, "beta", "alpha")
     assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
-    check_restore(cluster)
-    cluster.run_ok("alpha", "ssh beta tar -xC / etc/hacore/authority < /var/backups/hacore/alpha.tar")
     replace_machine(cluster, "alpha", "beta")
     assert len(cluster.find_web_service()) == 1
 
@@ -75,18 +73,18 @@ def check_privileges(cluster: DeployedCluster) -> None:
 
 
 def check_renewal(cluster: DeployedCluster) -> None:
-    """Renewed certificates are valid for the members, and for their clients."""
-    printed = cluster.run_ok("alpha", "hacore init --tls --rotate certificates")
+    """Renewed certificates are valid for the members, and for their clients. beta has invited no machine."""
+    printed = cluster.run_ok("beta", "hacore init --tls --rotate certificates")
     commands = re.findall(r"^ +(ssh .*)", printed, re.MULTILINE)
     assert len(commands) == len(cluster.machines)
-    cluster.run_ok("alpha", "\n".join([*commands, "systemctl restart etcd hacore-metrics"]))
+    cluster.run_ok("beta", "\n".join(commands))
+    cluster.run_ok("alpha", "systemctl restart etcd hacore-metrics")
     expect_output(cluster, "curl -s http://127.0.0.1:9650/metrics", "hacore_store_up 1.0")
     cluster.settle()
 
 
 def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None:
-    cluster.machines[name].power_off()
-    cluster.add_empty_machine(name)
+    cluster.destroy(name)
     cluster.run_ok(name, read_steps(PAGE)[0][1][0])
     assert "add --replace" in cluster.run(name, f"hacore join root@{authority}").stderr
     assert "already runs a member" in cluster.run(name, read_steps(PAGE)[1][1][0]).stderr
@@ -94,25 +92,3 @@ def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None
     cluster.run_ok(name, commands.replace("alpha", authority))
     cluster.settle()
     assert "etcd_member_down" not in cluster.run_ok(name, "hacore doctor --json")
-
-
-def check_restore(cluster: DeployedCluster) -> None:
-    """Restore a backup after two members of etcd have lost their data, while the service still runs."""
-    backup, (_, (stop,)), *restore = read_steps(HOWTO / "backup.md")
-    cluster.run_section(*backup)
-    cluster.run_ok("alpha", "hacore relocate proc:web beta --wait 60")
-    for name in ("beta", "gamma"):
-        cluster.run_ok(name, "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
-    for machine in cluster.machines.values():
-        machine.run(stop)
-    for machine in cluster.machines.values():
-        wait_for("the reset", lambda host=machine: not host.is_on() or host.watchdog.state() == "inactive", MAX_WAIT_S)  # type: ignore[misc] # mypy cannot infer a default argument
-        if not machine.is_on():
-            machine.boot()
-        assert machine.run("systemctl is-active hacore").stdout.strip() in {"inactive", "failed"}
-    assert cluster.find_web_service() == {}
-    for step in restore:
-        cluster.run_section(*step)
-    wait_for("the service", cluster.find_web_service, MAX_WAIT_S)
-    cluster.settle()
-    assert len(cluster.find_web_service()) == 1

@@ -19,59 +19,20 @@ STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
 INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
 JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
 
-KILL_AT_CALL = """
-import os, subprocess, sys
-from hacore.api import doctor
-from hacore.cli import main
-from hacore.drivers.stores.etcd_gateway import Gateway
-
-left = int(sys.argv.pop(1))
-
-def count(function):
-    def counted(*arguments, **options):
-        global left
-        answer = function(*arguments, **options)
-        left -= 1
-        if not left:
-            os._exit(99)
-        return answer
-    return counted
-
-os.replace, subprocess.run, Gateway.call = map(count, (os.replace, subprocess.run, Gateway.call))
-doctor.run_checks = lambda _: os._exit(0)
-main()
-"""
-"""Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
-
 
 def install(cluster: DeployedCluster) -> None:
     for name in cluster.machines:
         cluster.run_ok(name, INSTALL)
 
 
-def list_voters(cluster: DeployedCluster) -> list[str]:
-    options = "--cacert /etc/hacore/ca.pem --cert /etc/hacore/client.pem --key /etc/hacore/client.key"
-    login = "--user root:$(cat /etc/hacore/authority/root-password)"
-    listed = cluster.run_ok("alpha", f"etcdctl --endpoints https://10.0.0.1:2379 {options} {login} member list -w json")
-    return sorted(member.get("name", "") for member in json.loads(listed)["members"] if not member.get("isLearner"))
-
-
 @pytest.mark.parametrize("release", [12, 13])
 def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     install(cluster)
-    (cluster.shared / "kill.py").write_text(KILL_AT_CALL)
     for name, command in (("alpha", CREATE), ("beta", JOIN)):
-        for calls in range(1, 200):
-            killed = cluster.run(
-                name, command.replace("hacore", f"/usr/lib/hacore/bin/python ../shared/kill.py {calls}")
-            )
-            assert killed.returncode in {0, 99}, (calls, killed.stderr)
-            if not killed.returncode:
-                break
-        assert 10 < calls < 199
+        assert cluster.interrupt_at_each_step(name, command) > 10
         assert f"{name} is online" in cluster.run_ok(name, command)
     cluster.run_ok("alpha", JOIN_BY_PIPE.replace("beta 10.0.0.2", "gamma 10.0.0.3").replace("beta", "gamma"))
-    assert list_voters(cluster) == ["alpha", "beta", "gamma"]
+    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
 
     cluster.run_ok("alpha", ADD_SERVICE)
     cluster.settle()
@@ -112,7 +73,7 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
     install(cluster)
     cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
-    assert list_voters(cluster) == ["alpha", "beta", "gamma"]
+    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
     assert "this is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
     assert "add --witness" in cluster.run("gamma", JOIN).stderr
     assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr

@@ -76,7 +76,7 @@ class Alpha:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
         with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
             sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
-        wait_for(lambda: ping_peers(self.directory, Config())["alpha"].addresses)
+        wait_for(lambda: ping_peers(self.directory)["alpha"].addresses)
         return self.server.collect(CollectLeaseRequests())
 
 
@@ -95,7 +95,7 @@ def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
     assert alpha.server.collect(CollectLeaseRequests()) == (LeaseMessage("beta", 3),)
     alpha.server.agree(SendAgreement("beta", 3))
     assert wait_for(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
-    assert wait_for(lambda: ping_peers(alpha.directory, Config())["alpha"].extended) == {"beta"}
+    assert wait_for(lambda: ping_peers(alpha.directory)["alpha"].extended) == {"beta"}
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
@@ -109,7 +109,7 @@ def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
 def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
     copy = wait_for(alpha.load_monitor_copy)
     assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
-    assert wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
+    assert wait_for(lambda: ping_peers(copy)["alpha"].addresses)
     assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
 
 
@@ -120,7 +120,7 @@ def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch:
         alpha.wake.clear()
         if is_requested:
             request_round(copy, Config(), "alpha")
-        wait_for(lambda: ping_peers(copy, Config())["alpha"].addresses)
+        wait_for(lambda: ping_peers(copy)["alpha"].addresses)
         assert alpha.wake.is_set() == is_woken
 
 

@@ -21,7 +21,8 @@ if [ ! -e etc/installed ]; then
     do ln -sf /dev/null etc/systemd/system/$unit; done
     sed -i /pam_systemd/d etc/pam.d/common-session
 
-    cp srv/hacore/hacore.service usr/lib/systemd/system/
+    rm -f etc/systemd/system/multi-user.target.wants/etcd.service
+    cp srv/hacore/units/* usr/lib/systemd/system/
     echo /srv/hacore > usr/lib/python3/dist-packages/hacore.pth
     printf '#!/usr/bin/python3 -P\nfrom hacore.cli import main\nmain()\n' > usr/bin/hacore
     printf '#!/bin/sh\nshift 2; dpkg --status "$@" > /dev/null\n' > usr/local/bin/apt-get

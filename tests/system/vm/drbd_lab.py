@@ -20,6 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ import pytest
 from hacore import Cluster
 from hacore.api.status_reader import ClusterStatus
 from hacore.drivers.stores import StoreError
+from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import EtcdMember, needs_etcd
 from tests.support.etcd.network import Network, needs_namespaces
@@ -85,17 +87,17 @@ class Server:
     """A server and its member of etcd. ``namespaces`` has the numbers of their network namespaces."""
 
     def __init__(self, lab: Lab, name: str, namespaces: tuple[int, int]) -> None:
-        self.name, self.namespaces, self.member = name, namespaces, lab.members[namespaces[1]]
+        self.name, self.namespaces, self.member = name, namespaces, lab.members.get(namespaces[1])
         self.address = lab.net.address(namespaces[0])
         self.system_disk, self.data_disk = lab.path / f"{name}.system", lab.path / f"{name}.data"
         self.holds: set[str] = set()
         """What the kernel's messages show: "primary" while DRBD has that role, and "address" for the virtual one."""
-        self.was_reset = False
+        self.is_on = self.was_reset = False
         """Whether softdog has expired. That switches the server off, because this kernel cannot reboot then."""
         self._lab, self._kernel, self._has_halted = lab, ExitStack(), False
         for link in (0, 1):
             lab.net.add_tap(namespaces[0], link)
-        subprocess.run(["mkfs.ext4", "-q", self.system_disk, "512M"], check=True, capture_output=True)
+        subprocess.run(["mkfs.ext4", "-q", self.system_disk, "1G"], check=True, capture_output=True)
         self.replace_data_disk()
 
     def replace_data_disk(self) -> None:
@@ -118,11 +120,15 @@ class Server:
         self._kernel.enter_context(kernel)
         self._kernel.callback(reader.join)
         self._kernel.callback(os.killpg, kernel.pid, signal.SIGKILL)
-        self.member.start()
+        self.is_on = True
+        if self.member:
+            self.member.start()
 
     def power_off(self) -> None:
-        self.member.kill()
+        if self.member:
+            self.member.kill()
         self._kernel.close()
+        self.is_on = False
         self.holds.clear()
         self._lab.record(self, "power is off")
 
@@ -173,6 +179,8 @@ class Server:
 class Lab(ExitStack):
     """The servers alpha and beta, which are off at first."""
 
+    outer_members: tuple[int, ...] = (WITNESS, ALPHA_MEMBER, BETA_MEMBER)
+
     def __init__(self, path: Path) -> None:
         super().__init__()
         self.path, self.software = path, path / "software"
@@ -183,7 +191,7 @@ class Lab(ExitStack):
         self.net = self.enter_context(closing(Network(len(NAMESPACES))))
         self.net.add_second_network()
         self.address = f"{self.net.subnet}.50"
-        hosts = {number: f"http://{self.net.address(number)}" for number in (WITNESS, ALPHA_MEMBER, BETA_MEMBER)}
+        hosts = {number: f"http://{self.net.address(number)}" for number in self.outer_members}
         cluster = ",".join(f"m{number}={host}:2380" for number, host in hosts.items())
         self.members = {
             number: EtcdMember(
@@ -205,7 +213,9 @@ class Lab(ExitStack):
             self.callback(server.power_off)
         for server in self.servers:
             server.wait_until_up()
-            endpoints = list(dict.fromkeys(member.url for member in (server.member, *self.members.values())))
+            endpoints = list(
+                dict.fromkeys(member.url for member in (self.members[server.namespaces[1]], *self.members.values()))
+            )
             config = NODE_CONFIG.format(name=server.name, endpoints=endpoints)
             server.run(f"mkdir /etc/hacore; cat > /etc/hacore/hacore.toml <<'END'{config}END")
         (self.path / "hacore.toml").write_text(NODE_CONFIG.format(name="gamma", endpoints=[self.members[WITNESS].url]))
@@ -271,12 +281,39 @@ class Lab(ExitStack):
             getattr(self, line.rpartition("# on ")[2]).run(line)
 
 
+class PairLab(Lab):
+    """The servers as a pair: etcd runs inside them, and each has a BMC."""
+
+    outer_members = ()
+
+    def start(self) -> None:
+        switches = [PowerSwitch(server.power_off, partial(getattr, server, "is_on")) for server in self.servers]
+        self.enter_context(serve_bmcs(*switches))
+        for server in self.servers:
+            server.power_on()
+            self.callback(server.power_off)
+        for server in self.servers:
+            server.wait_until_up()
+        (create,) = dict(read_sections(GUIDE.with_name("two-machines.md")))["2. The cluster, on alpha only"]
+        self.alpha.run(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
+        invitation = self.alpha.run("hacore member invite beta 10.0.0.2")
+        self.beta.run(f"hacore join --invitation - <<'END'\n{invitation}END")
+        for name in ("hacore.toml", "ca.pem", "client.pem", "client.key", "password"):
+            (self.path / name).write_text(self.alpha.run(f"cat /etc/hacore/{name}"))
+
+    def wait_for_both_members(self) -> None:
+        def is_current(server: Server) -> bool:
+            return server.try_run("test -e /run/hacore-takeover/current.json")[0] == 0
+
+        wait_for("two current members", lambda: all(map(is_current, self.servers)))
+
+
 def _copy_software(directory: Path) -> None:
     """Collect hacore and its libraries, compiled, because the servers cannot write there."""
     shutil.copytree(ROOT / "hacore", directory / "hacore")
-    shutil.copy(ROOT / "packaging/systemd/hacore.service", directory)
+    shutil.copytree(ROOT / "packaging/systemd", directory / "units")
     write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
-    for name in (*PACKAGES, "tomli_w"):
+    for name in (*PACKAGES, "tomli_w", "cryptography"):
         for source in Path(sysconfig.get_path("purelib")).glob(name if name != "six" else "six.py"):
             (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
     assert compileall.compile_dir(directory, quiet=1)

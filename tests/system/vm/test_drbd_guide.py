@@ -54,7 +54,12 @@ class Shop(Client):
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    with Lab(tmp_path_factory.mktemp("drbd")) as lab, ThreadPoolExecutor() as pool:
+    yield from open_shop(Lab(tmp_path_factory.mktemp("drbd")))
+
+
+def open_shop(lab: Lab) -> Iterator[Shop]:
+    """Type the guide, and yield while its client writes."""
+    with lab, ThreadPoolExecutor() as pool:
         shop = Shop(lab)
         lab.start()
         for step in range(1, 7):

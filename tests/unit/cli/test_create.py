@@ -78,7 +78,7 @@ def test_wrong_addresses_change_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: str, code: int, error: str
 ) -> None:
     monkeypatch.setattr("hacore.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
-    answer = run_hacore(tmp_path / "c", "create", *(f"--node={node}" for node in nodes.split()))
+    answer = run_hacore(tmp_path / "c", "create", "--witness", *(f"--node={node}" for node in nodes.split()))
     assert answer.exit_code == code
     assert re.search(error, answer.stderr)
     assert not (tmp_path / "c").exists()

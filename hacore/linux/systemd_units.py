@@ -1,0 +1,42 @@
+"""Starts and stops the units of hacore itself, and that of its etcd."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import suppress
+
+from hacore.errors import OperationFailedError
+
+
+def run_program(*command: str) -> bool:
+    """Return whether the program is installed, and succeeds."""
+    with suppress(FileNotFoundError):
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    return False
+
+
+def has_unit(name: str) -> bool:
+    return run_program("systemctl", "cat", name)
+
+
+def is_active(unit: str) -> bool:
+    return run_program("systemctl", "is-active", unit)
+
+
+def control_unit(verb: str, unit: str, *options: str) -> None:
+    """Run a command of systemctl. Raises OperationFailedError."""
+    if not run_program("systemctl", verb, *options, unit):
+        raise OperationFailedError(f"`systemctl {verb} {unit}` failed; see `journalctl -u {unit}`, then try again")
+
+
+def reload_units() -> None:
+    """Have systemd read changed files. Raises OperationFailedError."""
+    if not run_program("systemctl", "daemon-reload"):
+        raise OperationFailedError("`systemctl daemon-reload` failed; see `journalctl -e`, then try again")
+
+
+def start_unit(unit: str, *, restart: bool = False) -> None:
+    """Start a unit now and at every boot. Raises OperationFailedError."""
+    reload_units()
+    control_unit("enable", unit)
+    control_unit("restart" if restart else "start", unit)

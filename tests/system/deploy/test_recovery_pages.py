@@ -1,0 +1,95 @@
+"""Types the guides for a damaged member, a lost majority and a restore, and interrupts their commands."""
+
+import re
+
+import pytest
+
+from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, PAGE, DeployedCluster, read_blocks, read_steps
+
+pytestmark = DEPLOY_MARKS
+
+INSTALL = read_steps(PAGE)[0][1][0]
+BACKUP = "/var/backups/cluster.hacore"
+ALL = ["alpha", "beta", "gamma"]
+
+
+@pytest.mark.parametrize("release", [12, 13])
+def test_each_disaster_has_a_way_out(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.settle()
+    for check in (repair_a_member, lose_the_majority, restore_a_backup, replace_the_first_machine_by_another):
+        check(cluster)
+        cluster.settle()
+        assert len(cluster.find_web_service()) == 1
+        print(f"{check.__name__} has passed")
+
+
+def repair_a_member(cluster: DeployedCluster) -> None:
+    web = cluster.find_web_service()
+    (damaged,) = web
+    cluster.run(damaged, "chmod 0 /var/lib/etcd/hacore/member/wal/*.wal; systemctl restart etcd")
+    assert "join --replace" in cluster.run(damaged, "hacore status").stdout
+    (command,) = read_blocks(HOWTO / "replace-node.md", "A damaged etcd member")
+    cluster.interrupt_at_each_step(damaged, command)
+    cluster.run_ok(damaged, f"{command}\nls /var/lib/etcd/hacore.old1/member/wal/*.wal")
+    assert (cluster.list_voters(damaged), cluster.find_web_service()) == (ALL, web)
+
+
+def lose_the_majority(cluster: DeployedCluster) -> None:
+    """The survivor has missed the last change."""
+    (_, (recover,)), join = read_steps(HOWTO / "lost-majority.md")
+    assert "gamma" not in cluster.find_web_service()
+    assert "has a quorum" in cluster.run("gamma", recover).stderr
+    cluster.net.isolate(2)
+    cluster.run_ok("alpha", "until hacore set proc:web --comment missed; do sleep 1; done")
+    cluster.destroy("alpha")
+    cluster.run("beta", "systemctl stop etcd")
+    cluster.net.heal()
+    assert "beta still answers" in cluster.run("gamma", recover).stderr
+    cluster.destroy("beta")
+    for command in ("status", "doctor"):
+        assert "hacore recover" in cluster.run_ok("gamma", f"hacore {command} || true")
+    cluster.interrupt_at_each_step("gamma", recover.splitlines()[0])
+    cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --wait 120")
+    assert [*cluster.find_web_service()] == ["gamma"]
+    assert "missed" not in cluster.run_ok("gamma", "hacore config")
+    cluster.run_section(*join)
+    assert cluster.list_voters("alpha") == ALL
+
+
+def restore_a_backup(cluster: DeployedCluster) -> None:
+    backup, (_, (restore,)), (_, (join,)) = read_steps(HOWTO / "backup.md")
+    cluster.run_ok("beta", "umask 077; echo json://localhost > /etc/hacore/notify.urls")
+    cluster.run_section(*backup)
+    configuration = cluster.run_ok("beta", f"cp {BACKUP} /srv/shared; hacore export")
+    assert "belongs to a cluster" in cluster.run("beta", restore).stderr
+    cluster.destroy("alpha")
+    cluster.run_ok("alpha", f"{INSTALL}\ncp /srv/shared/cluster.hacore {BACKUP}")
+    assert "still answers" in cluster.run("alpha", restore).stderr
+    assert cluster.run("alpha", "ls /etc/hacore/*").returncode
+    cluster.destroy("beta")
+    cluster.machines["gamma"].power_off()
+    cluster.interrupt_at_each_step("alpha", restore)
+    cluster.run_ok("alpha", restore)
+    cluster.run_ok("beta", f"{INSTALL}\n{join}\ngrep localhost /etc/hacore/notify.urls")
+
+    cluster.machines["gamma"].boot()
+    assert "belongs to another cluster" in cluster.run("gamma", join).stderr
+    assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
+    cluster.run_ok("gamma", read_blocks(HOWTO / "backup.md", "An old machine")[0])
+    cluster.run_ok("gamma", join)
+    assert cluster.run_ok("gamma", "hacore export") == configuration
+
+
+def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
+    cluster.machines["alpha"].power_off()
+    cluster.run_ok("beta", "timeout 120 sh -c 'until hacore member remove alpha; do sleep 2; done'")
+    assert cluster.list_voters("beta") == ["beta", "gamma"]
+    cluster.add_empty_machine("delta")
+    cluster.run_ok("delta", f"{INSTALL}\nhacore join root@gamma")
+    printed = cluster.run_ok("beta", "hacore init --tls --rotate new-authority")
+    cluster.run_ok("beta", "\n".join(re.findall(r"^ +(ssh .* tar .*)", printed, re.MULTILINE)))
+    authorities = {
+        cluster.run_ok(name, "cat /etc/hacore/authority/authority.pem") for name in cluster.running_machines()
+    }
+    assert (len(authorities), cluster.list_voters("beta")) == (1, ["beta", "delta", "gamma"])

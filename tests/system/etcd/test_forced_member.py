@@ -1,0 +1,47 @@
+"""An etcd member that is forced to continue alone keeps what a pair's store has confirmed."""
+
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from hacore.drivers.stores.etcd import EtcdStore
+from hacore.drivers.stores.etcd_admin import read_known_members
+from hacore.protocol.requests import Committed
+from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, wait_for_answer
+
+pytestmark = needs_etcd
+
+
+@pytest.mark.parametrize("survivor", ["a", "b"])
+@pytest.mark.parametrize("barrier_by", ["writer", "reader"])
+def test_value_that_a_call_has_written_or_shown_is_kept(tmp_path: Path, survivor: str, barrier_by: str) -> None:
+    """Without a barrier it is lost: findings/etcd-forced-member-drops-a-confirmed-write.sh."""
+    peers = {name: f"http://127.0.0.1:{free_port()}" for name in "ab"}
+    cluster = ",".join(f"{name}={url}" for name, url in peers.items())
+    members = {
+        name: EtcdMember(tmp_path, name, f"http://127.0.0.1:{free_port()}", url, cluster=cluster)
+        for name, url in peers.items()
+    }
+    with ExitStack() as stack:
+
+        def connect(name: str, *, needs_barriers: bool) -> EtcdStore:
+            return stack.enter_context(closing(EtcdStore((members[name].url,), 10, needs_barriers=needs_barriers)))
+
+        for member in members.values():
+            member.start()
+            stack.callback(member.kill)
+        writer, reader = connect("a", needs_barriers=barrier_by == "writer"), connect("b", needs_barriers=True)
+        wait_for_answer(writer)
+        wait_for_answer(reader)
+        written = writer.transact({}, {"record": "new"})
+        assert isinstance(written, Committed)
+        if barrier_by == "reader":
+            assert wait_for_answer(reader)["record"].value == "new"
+        for member in members.values():
+            member.kill()
+        members[survivor].command.append("--force-new-cluster")
+        members[survivor].start()
+        kept = wait_for_answer(connect(survivor, needs_barriers=True))
+        assert (kept["record"].value, kept.revision) == ("new", written.revision)
+        assert [member.name for member in read_known_members(peers[survivor], None, MAX_WAIT_S)] == [survivor]

@@ -1,0 +1,99 @@
+"""`hacore backup`, and what `hacore restore` and `hacore create` refuse before they change anything."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from hacore.api.setup import CommonSettings
+from hacore.api.setup.backup import read_backup, write_documents
+from hacore.api.store_access import connect_store, read_unchecked
+from hacore.config.machine import load_config
+from hacore.config.store_backends import SqliteBackend
+from hacore.documents.node_reports import read_current, record_key
+
+TWO_NODES = ("create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")
+
+
+@pytest.fixture
+def old(tmp_path: Path) -> Path:
+    """A cluster, whose backup is the file `saved` next to its directory."""
+    old = tmp_path / "old"
+    run_hacore(old, "create", "--node=a", "--node=b")
+    (old / "token").write_text("secret\n")
+    variables = {"IN": {"file": str(old / "token")}, "OUT": {"file": "/srv/token"}}
+    with connect_store(old) as store:
+        services = {"proc:web": {"node": "b", "config": {"command": "sleep 9", "environment": variables}}}
+        store.transact({}, {"resources": services, record_key("drbd:r0"): {"current": ["a"]}, "lock/agent/b": {}})
+    answer = run_hacore(old, "backup", str(tmp_path / "saved"))
+    assert (answer.exit_code, answer.stderr.count("lacks")) == (0, 1)
+    assert "lacks /srv/token" in answer.stderr
+    return old
+
+
+def test_restored_store_has_the_configuration_but_no_old_state(old: Path, tmp_path: Path) -> None:
+    new, backup = tmp_path / "new", read_backup(tmp_path / "saved")
+    assert (tmp_path / "saved").stat().st_mode & 0o777 == 0o600
+    assert backup.common.secrets == {"token": b"secret\n"}
+    SqliteBackend().make(new)
+    write_documents(new, backup)
+    assert run_hacore(new, "export").stdout == run_hacore(old, "export").stdout != ""
+    with connect_store(new) as store:
+        snapshot = read_unchecked(store)
+        assert (read_current(snapshot, "drbd:r0"), snapshot["lock/agent/b"].revision) == ([], 0)
+        store.transact({}, {"resources": {}})
+        write_documents(new, backup)
+        assert read_unchecked(store)["resources"].value == {}, "a repetition takes back no later change"
+
+
+@pytest.mark.parametrize(
+    ("damage", "error"),
+    [
+        (lambda content: content[:-1], "checksum is wrong"),
+        (lambda content: content.replace(b"sleep 9", b"sleep 8"), "checksum is wrong"),
+        (lambda content: content.replace(b"backup 1", b"backup 2"), "unknown format"),
+        (lambda _: b"", "no file of `hacore backup`"),
+        (lambda _: b'nodes = ["a"]', "no file of `hacore backup`"),
+    ],
+)
+def test_damaged_or_foreign_file_changes_nothing(old: Path, damage: Callable[[bytes], bytes], error: str) -> None:
+    saved, new = old.with_name("saved"), old.with_name("new")
+    assert "has the nodes a, b" in run_hacore(new, "restore", str(saved), "--check").stdout
+    saved.write_bytes(damage(saved.read_bytes()))
+    answer = run_hacore(new, "restore", str(saved), "--yes")
+    assert (answer.exit_code, error in answer.stderr, new.exists()) == (1, True, False)
+
+
+def test_backup_replaces_no_other_file_and_no_better_backup(old: Path) -> None:
+    assert "was not replaced" in run_hacore(old, "backup", str(old / "token")).stderr
+    saved = old.with_name("saved")
+    before = saved.read_bytes()
+    with connect_store(old) as store:
+        store.transact({}, {"resources": "damaged"})
+    assert "no backup was written" in run_hacore(old, "backup", str(saved)).stderr
+    assert saved.read_bytes() == before
+
+
+def test_common_settings_replace_no_file_and_stay_in_the_directory(tmp_path: Path) -> None:
+    (tmp_path / "own").write_text("kept")
+    CommonSettings(True, 'mail -s "x"', {"own": b"other", "sub/new": b"new"}).install(tmp_path, "a", ["https://a:2379"])
+    assert [(tmp_path / name).read_text() for name in ("own", "sub/new")] == ["kept", "new"]
+    assert (load_config(tmp_path).is_pair, load_config(tmp_path).notify) == (True, 'mail -s "x"')
+    with pytest.raises(ValueError, match="outside"):
+        CommonSettings(secrets={"../other": b""})
+
+
+@pytest.mark.parametrize(
+    ("devices", "error"),
+    [
+        ("", "two machines alone survive no failure"),
+        ('[[fence_devices.b]]\nagent = "fence_absent"', "no fence device for a"),
+        ('[[fence_devices.a]]\nagent = "fence_absent"', "the fence device of a fails"),
+    ],
+)
+def test_two_machines_need_working_devices_or_a_witness(tmp_path: Path, devices: str, error: str) -> None:
+    (tmp_path / "devices").write_text(devices)
+    options = ["--pair", str(tmp_path / "devices")] if devices else []
+    answer = run_hacore(tmp_path / "new", *TWO_NODES, *options)
+    assert error in answer.stderr
+    assert (answer.exit_code, "--witness" in answer.stderr, (tmp_path / "new").exists()) == (1, True, False)
