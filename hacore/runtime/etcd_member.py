@@ -66,6 +66,7 @@ ETCD_BACKEND_BATCH_INTERVAL=10s
 ETCD_AUTO_COMPACTION_MODE=periodic
 ETCD_AUTO_COMPACTION_RETENTION=10m
 """
+IDENTITY_PREFIXES = ("ETCD_NAME=", "ETCD_LISTEN_CLIENT_U", "ETCD_LISTEN_PEER_", "ETCD_ADVERTISE_", "ETCD_INITIAL_")
 
 FORCED_PORT = 2381
 FORCED_SETTINGS = """\
@@ -152,11 +153,19 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
             files=ETCD_DIRECTORY,
             member_name=ETCD_MEMBER_NAME,
         )
-        replace_file(SETTINGS_FILE, (HEADING + settings).encode(), 0o644)
+        replace_file(SETTINGS_FILE, _keep_changed_settings(settings).encode(), 0o644)
     install_unit_settings()
     start_unit("etcd", restart=is_new)
     if not has_etcd_joined():  # otherwise the first etcd member would create an empty cluster if it ever lost its data
         replace_file(SETTINGS_FILE, _read_settings().replace("_STATE=new", "_STATE=existing").encode(), 0o644)
+
+
+def _keep_changed_settings(settings: str) -> str:
+    """Return the new file. A member that joins again gets only new names and URLs, and so keeps an operator's changes."""
+    if not is_etcd_configured():
+        return HEADING + settings
+    kept = [line for line in _read_settings().splitlines() if not line.startswith(IDENTITY_PREFIXES)]
+    return "\n".join([*kept, *(line for line in settings.splitlines() if line.startswith(IDENTITY_PREFIXES)), ""])
 
 
 def install_unit_settings() -> None:

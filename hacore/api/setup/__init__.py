@@ -80,7 +80,12 @@ START_TIMEOUT_S = 120.0
 PAIR_SIZE = 2
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
-ABOUT_OTHER_MACHINES = {FindingCode.ETCD_MEMBER_DOWN, FindingCode.PEERS_NO_ADDRESS}
+ABOUT_OTHER_MACHINES = {
+    FindingCode.ETCD_MEMBER_DOWN,
+    FindingCode.PEERS_NO_ADDRESS,
+    FindingCode.ETCD_SINGLE_MEMBER,
+    FindingCode.AUTHORITY_SINGLE_COPY,
+}
 """Warnings that are expected until all machines have joined."""
 
 

@@ -38,6 +38,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import DocumentFilter
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.explain.history_store import record_command
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.protocol.requests import Committed, Snapshot
 from hacore.runtime.etcd_member import find_host
@@ -83,7 +84,8 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     if health:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
     documents = {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
-    backup = Backup(datetime.now(UTC), members_of(valid), addresses, peers.for_pings(), common, documents)
+    made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
+    backup = Backup(made_at, members_of(valid), addresses, peers.for_pings(), common, documents)
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)

@@ -28,7 +28,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "etcd.md"
 def configure(directory: Path, url: str) -> EtcdBackend:
     (directory / "password").write_text(f"{PASSWORD}\n")
     files = {"password_file": "password", "metrics_password_file": "password"}
-    return EtcdBackend((url,), user="hacore", metrics_user="hacore-metrics", **files)
+    return EtcdBackend((url,), user="hacore", metrics_user="hacore-metrics", pair=False, **files)
 
 
 def set_up_by_hacore(directory: Path, backend: EtcdBackend) -> None:

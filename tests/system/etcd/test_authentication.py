@@ -78,7 +78,7 @@ def etcdctl(directory: Path, member: EtcdMember, words: str) -> None:
 def engine(member: EtcdMember, **other: str) -> EtcdBackend:
     """Return a valid backend configuration with some settings replaced."""
     right = {"ca": "ca.pem", "cert": "node.pem", "key": "node.key", "user": "hacore", "password_file": "password"}
-    return EtcdBackend(endpoints=(member.url,), **{**right, **other})
+    return EtcdBackend(endpoints=(member.url,), pair=False, **{**right, **other})
 
 
 @pytest.fixture

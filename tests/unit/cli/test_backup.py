@@ -11,6 +11,7 @@ from hacore.api.store_access import connect_store, read_unchecked
 from hacore.config.machine import load_config
 from hacore.config.store_backends import SqliteBackend
 from hacore.documents.node_reports import read_current, record_key
+from tests.unit.cli.test_create import run_hacore
 
 TWO_NODES = ("create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")
 
