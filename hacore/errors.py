@@ -3,6 +3,9 @@
 Every layer derives its own errors from these, so that no layer has to translate them.
 """
 
+OUTAGE_ADVICE = "if that lasts, run `hacore doctor`"
+"""Ends the messages about a store that does not answer."""
+
 
 class HacoreError(Exception):
     """The base class. Each message names the subject, the problem and, if there is one, the command that helps."""

@@ -16,7 +16,7 @@ from hacore.api.node_queries import (
     query_fence_devices,
     read_power,
 )
-from hacore.api.status_reader import StatusReader
+from hacore.api.status_reader import StatusReader, diagnose_outage
 from hacore.api.store_access import StoreConnection, connect_store
 from hacore.api.store_checks import check_corosync, check_document_sizes, check_endpoints, check_pmxcfs_group
 from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
@@ -27,6 +27,7 @@ from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
 from hacore.drivers.stores import Store, StoreError
+from hacore.errors import OUTAGE_ADVICE
 from hacore.evidence.reset_forecast import forecast_reset
 from hacore.explain.cluster_view import ClusterView, LocalPower
 from hacore.explain.conditions import WarningCode, describe_invalid_document, find_conditions
@@ -90,6 +91,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
     yield machine_checks.check_control_groups(directory, node)
     yield from machine_checks.check_connection_aborts()
     yield from machine_checks.check_unit(directory, node)
+    yield from machine_checks.check_takeover_unit(directory)
 
 
 WRITE_PROBES = 5
@@ -101,6 +103,7 @@ OWN_FINDINGS: FindingCodes = {
     WarningCode.INVALID_DOCUMENT: (fail, Code.DOCUMENT_INVALID),
     WarningCode.SERVICE_CONFLICT: (fail, Code.CONFLICT_NOT_ADMITTED),
     WarningCode.RESET_IF_ISOLATED: (warn, Code.ISOLATION_RESETS),
+    WarningCode.AUTHORITY_SINGLE_COPY: (warn, Code.AUTHORITY_SINGLE_COPY),
     WarningCode.START_MAY_FAIL: (warn, Code.SERVICE_NOT_STARTABLE),
 }
 """The conditions whose findings have a stable code of their own. Any other warning becomes ``cluster_warning``."""
@@ -118,14 +121,10 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
             view = StatusReader(directory, store).read_documents(LocalPower({}))
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
     except StoreError as problem:
-        fix = (
-            "make sure that a majority of its members is running; if so, check the network from this machine, "
-            "including its MTU; docs/etcd.md and docs/proxmox.md explain the message"
-        )
-        yield fail(Code.STORE_UNAVAILABLE, str(problem), fix)
+        yield from _explain_store_failure(directory, problem)
         yield from _check_peers(directory, None)
         return
-    yield from check_endpoints(directory)
+    yield from check_endpoints(directory, members_of(view.snapshot))
     yield from check_document_sizes(directory, view.unchecked)
     seen = view.snapshot
     if not seen["members"].value:
@@ -150,6 +149,18 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from _check_peers(directory, seen)
     yield from _check_services(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
+
+
+def _explain_store_failure(directory: Path, problem: StoreError) -> Iterator[Finding]:
+    fix = (
+        "make sure that a majority of its members is running; if so, check the network between the machines, "
+        "including its MTU; docs/etcd.md and docs/proxmox.md explain the message"
+    )
+    if conditions := diagnose_outage(directory):
+        fix = "see the warnings of `hacore doctor` about etcd; docs/etcd.md explains the message"
+    text = str(problem).removesuffix(f"; {OUTAGE_ADVICE}")
+    yield fail(Code.STORE_UNAVAILABLE, text, fix)
+    yield from store_checks.report_etcd_conditions(conditions)
 
 
 def check_local_cluster(directory: Path) -> Iterator[Finding]:

@@ -187,6 +187,18 @@ def check_unit(directory: Path, node: str) -> Iterator[Finding]:
         yield warn(Code.VERSION_DIFFERS, text, "hacore update --installed (services keep running)")
 
 
+def check_takeover_unit(directory: Path) -> Iterator[Finding]:
+    """On a machine of a pair, check that the unit runs which takes over and rejoins."""
+    if not load_config(directory).is_pair:
+        return
+    ask = ["systemctl", "is-active", "hacore-takeover"]
+    if SYSTEMD_DIR.exists() and subprocess.run(ask, capture_output=True, check=False).returncode == 0:
+        yield ok("takeover", "hacore-takeover.service is active")
+    else:
+        text = "hacore-takeover.service is not active, so this machine neither takes over nor rejoins by itself"
+        yield warn(Code.TAKEOVER_INACTIVE, text, "systemctl enable --now hacore-takeover")
+
+
 def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
     """Return the failure, or that its risk is accepted in hacore.toml."""
     if risk in config.accepted_risks:

@@ -29,6 +29,10 @@ OUTAGE_WARNING = (
     "the store kills its services unless all nodes that were online extend its lease, so do not stop any node; run "
     "`hacore status` on another node, and `hacore doctor`"
 )
+PAIR_OUTAGE_WARNING = (
+    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node of a "
+    "pair keeps its services running without the store; run `systemctl status hacore-takeover` and `hacore doctor`"
+)
 
 
 class PeerStatus(Struct, frozen=True):
@@ -37,6 +41,11 @@ class PeerStatus(Struct, frozen=True):
     port: int
     addresses: list[str]
     extended_by: list[str]
+
+
+def get_outage_warning(directory: Path) -> str:
+    """Return what an outage of the store means for the services of this cluster."""
+    return PAIR_OUTAGE_WARNING if load_config(directory).is_pair else OUTAGE_WARNING
 
 
 def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:

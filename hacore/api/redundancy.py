@@ -32,6 +32,7 @@ from hacore.protocol.requests import Document, Snapshot
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
 NO_ROOM = "too little memory is free"
+PAIR_SIZE = 2
 ASSUMED_CPUS = 16
 """Per node. The file does not state them, because they limit nothing."""
 
@@ -57,6 +58,8 @@ class Redundancy:
     """Rules that the master would not follow, by id, and the reasons."""
     is_store_assumed: bool
     """Whether ``store_members`` are the nodes only because the file does not set them."""
+    is_pair_assumed: bool = False
+    """Whether either node is assumed to take over: the file has two, with fence devices, and no ``store_members``."""
 
     @property
     def is_met(self) -> bool:
@@ -91,6 +94,7 @@ def check_redundancy(
     start = settle(with_documents(empty, configuration.to_documents()), describe_service)
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
+    is_pair = file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= fencing.keys()
     never = _add_waiting(file.rules, file.services.keys() - {*started}, started) & {*started}
     losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
     if waiting := tuple(find_shortages(start)):
@@ -101,12 +105,20 @@ def check_redundancy(
             on_progress(", ".join(failed))
             known = {sid for loss in losses if {*loss.nodes} < {*failed} for sid in loss.services}
             has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
-            outcomes = list(_simulate(start, failed)) if has_quorum else [(NO_QUORUM, {*started})]
+            has_store = has_quorum or (is_pair and size == 1)
+            outcomes = list(_simulate(start, failed)) if has_store else [(NO_QUORUM, {*started})]
             for reason, down in outcomes:
                 if lost := tuple(sid for sid in started if sid in down and sid not in known):
                     losses.append(Loss(failed, lost, reason))
     infeasible = compile_rules(file.rules, file.nodes).infeasible
-    return Redundancy(started, store_members, tuple(losses), infeasible, is_store_assumed=file.store_members is None)
+    return Redundancy(
+        started,
+        store_members,
+        tuple(losses),
+        infeasible,
+        is_store_assumed=file.store_members is None,
+        is_pair_assumed=is_pair,
+    )
 
 
 def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:

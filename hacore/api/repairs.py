@@ -18,7 +18,7 @@ from hacore.documents.schema import DYNAMIC_STATS, NOT_RUNNING_STATES, RULES, ST
 from hacore.documents.validation import DocumentFilter, type_of
 from hacore.drivers.stores import Store
 from hacore.drivers.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
-from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.explain.cluster_view import list_replicas
 from hacore.explain.document_repair import (
     NEVER_DELETED,
@@ -89,7 +89,7 @@ class Documents:
         answer = commit_change(self._store, seen, {key: new})
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}; see `hacore document show {key}`, then try again"
+                f"the store did not answer: {answer.reason}; see `hacore document show {key}`; {OUTAGE_ADVICE}"
             )
         if not isinstance(answer, Committed):
             raise StoreUnavailableError(f"'{key}' was changed meanwhile; nothing was changed, try again")

@@ -7,7 +7,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -22,7 +22,7 @@ from hacore.api.timing import TimingReport
 from hacore.config.directory import OPERATOR_TIMEOUT_S
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend, SqliteBackend
-from hacore.documents.schema import Command, Disarm, Refusal, settings_of
+from hacore.documents.schema import PAIR_KEY, Command, Disarm, Refusal, settings_of, status_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.etcd import EtcdStore
@@ -41,7 +41,7 @@ from hacore.explain.cluster_view import (
     ServiceStatus,
     timing_or_default,
 )
-from hacore.explain.conditions import Condition, Severity, WarningCode, find_conditions
+from hacore.explain.conditions import Condition, Severity, WarningCode, find_conditions, find_etcd_conditions
 from hacore.explain.history_store import read_history
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.protocol.durations import TimingError
@@ -117,8 +117,16 @@ def read_health(store: Store) -> EtcdHealth | None:
     return store.read_health() if isinstance(store, EtcdStore | RelayedStore) else None
 
 
+def diagnose_outage(directory: Path) -> list[Condition]:
+    """Return what is wrong with etcd's members, for a store that does not answer; nothing for other stores."""
+    with suppress(StoreError), closing(open_as_operator(directory)) as store:
+        if isinstance(store, EtcdStore):
+            return list(find_etcd_conditions(store.probe_endpoints(), is_pair=load_config(directory).is_pair))
+    return []
+
+
 def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
-    """Return a warning if etcd would lose its quorum with the machine of ``node``.
+    """Return a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow.
 
     A member is on that machine if it has the node's name, or one of its addresses.
     """
@@ -128,12 +136,28 @@ def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[C
     own = {member.name for member in members if member.name == node or urlsplit(member.url).hostname in addresses}
     if not health or not health.has_quorum_without(()) or health.has_quorum_without(own):
         return ()
+    if snapshot[PAIR_KEY].value:
+        return _find_takeover_warnings(snapshot, health, node)
     down = ", ".join(member.name for member in members if member.problem)
     cause = (
         f"its member {down} fails its check from this machine" if down else f"it has only {len(members)} of 3 members"
     )
     effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
     text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
+    return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
+
+
+def _find_takeover_warnings(snapshot: Snapshot, health: EtcdHealth, node: str) -> tuple[Condition, ...]:
+    """Return a warning if the other machine of a pair could not take over from ``node``."""
+    if len(health.members) == 1:
+        cause = "the other machine has no voting member"
+    elif not settings_of(snapshot).fencing.get(node):
+        cause = f"a takeover needs a fence device for {node}"
+    elif status_of(snapshot).disarm:
+        cause = "there is no takeover while the cluster is disarmed"
+    else:
+        return ()
+    text = f"etcd needs {node} for its quorum, because {cause}; without {node} nothing is recovered"
     return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
 
 

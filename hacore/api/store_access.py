@@ -11,7 +11,7 @@ from typing import TypeVar
 from hacore.documents.schema import dump
 from hacore.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.drivers.stores import Store
-from hacore.errors import StoreError, StoreUnavailableError
+from hacore.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
 from hacore.explain.history_store import commit_change
 from hacore.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 
@@ -71,7 +71,7 @@ def read_unchecked(store: Store) -> Snapshot:
     """Read all documents as they are. Raises StoreError if the store does not answer."""
     answer = store.read(("",))
     if isinstance(answer, Unavailable):
-        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed, try again")
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed; {OUTAGE_ADVICE}")
     return answer
 
 
@@ -108,7 +108,7 @@ def update_all(
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
                 f"the store did not answer: {answer.reason}; {names} may or may not have been changed; "
-                f"check it, then try again"
+                f"check it before you try again; {OUTAGE_ADVICE}"
             )
     raise StoreUnavailableError(
         f"{names} was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -11,7 +11,6 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.api.machine_checks import unless_accepted
-from hacore.api.status_reader import read_health
 from hacore.api.store_access import connect_store
 from hacore.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.config.machine import load_config
@@ -29,7 +28,13 @@ from hacore.drivers.stores.etcd import EtcdStore, find_version_risk
 from hacore.drivers.stores.etcd_admin import EtcdMemberSpace
 from hacore.drivers.stores.etcd_connection import read_expiry_s
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.explain.conditions import EXPIRY_WARNING_DAYS, RENEWAL_ADVICE
+from hacore.explain.conditions import (
+    CLOCK_OR_RENEWAL_ADVICE,
+    EXPIRY_WARNING_DAYS,
+    RENEWAL_ADVICE,
+    Condition,
+    find_etcd_conditions,
+)
 from hacore.explain.findings import Finding, fail, ok, warn
 from hacore.explain.findings import FindingCode as Code
 from hacore.linux.clock import time_of_day_s
@@ -67,7 +72,7 @@ def check_encryption(directory: Path) -> Iterator[Finding]:
         try:
             expiry_s = read_expiry_s(*(directory / name for name in (store.ca, store.cert, store.key)))
         except StoreError as problem:
-            yield fail(Code.CERTIFICATE_INVALID, str(problem), RENEWAL_ADVICE)
+            yield fail(Code.CERTIFICATE_INVALID, str(problem), CLOCK_OR_RENEWAL_ADVICE)
             return
         left_days = (expiry_s - time_of_day_s()) / 86400
         text = f"{directory / store.cert} expires in {left_days:.0f} days"
@@ -75,22 +80,28 @@ def check_encryption(directory: Path) -> Iterator[Finding]:
         yield warn(Code.CERTIFICATE_EXPIRING, text, RENEWAL_ADVICE) if few else ok("certificate", text)
 
 
-def check_endpoints(directory: Path) -> Iterator[Finding]:
+def report_etcd_conditions(conditions: Iterable[Condition]) -> Iterator[Finding]:
+    """Yield a finding with the same code for each result of ``find_etcd_conditions``."""
+    for condition in conditions:
+        yield warn(Code(condition.code.value), condition.problem, condition.remedy)
+
+
+def check_endpoints(directory: Path, nodes: Collection[str] = ()) -> Iterator[Finding]:
     """Check each etcd member separately: the store answers as long as a majority does."""
     engine = load_config(directory).store
     if not isinstance(engine, EtcdBackend):
         return
-    fix = (
-        "if this etcd member is down (systemctl status etcd), losing one more may cost you the quorum; if it runs, "
-        "check the network from this machine, including its MTU"
-    )
     with connect_store(directory) as store:
-        health = read_health(store)
-    members = health.members if health else ()
-    for member in members:
-        if member.problem and member.url not in engine.endpoints:
-            yield warn(Code.ETCD_MEMBER_DOWN, f"{member.name}: {member.problem}", fix)
+        assert isinstance(store, EtcdStore)
+        health = store.read_health()
+        if not health.members:
+            health = store.probe_endpoints()
+    yield from report_etcd_conditions(find_etcd_conditions(health, is_pair=engine.pair, nodes=nodes))
+    reported = {member.url for member in health.members if member.problem}
+    fix = "see `systemctl status etcd` there; if that machine has no member, let it join, or correct hacore.toml"
     for url in engine.endpoints:
+        if url in reported:
+            continue
         with closing(replace(engine, endpoints=(url,)).open(directory, OPERATOR_TIMEOUT_S)) as store:
             if isinstance(answer := store.read(("members",)), Unavailable):
                 yield warn(Code.ETCD_MEMBER_DOWN, answer.reason, fix)

@@ -28,7 +28,7 @@ from hacore.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.documents.validation import leave_out_invalid
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores import Store
-from hacore.errors import NotFoundError, RefusedError, StoreError, UpdateIncompleteError
+from hacore.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.explain.history_store import commit_change
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
@@ -117,7 +117,7 @@ def clear_update_marker(directory: Path, node: str) -> None:
         seen = _read(store)
         answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store did not answer: {answer.reason}; try again")
+        raise StoreError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
     if not isinstance(answer, Committed):
         raise NotFoundError(f"no update of {node} is in progress")
 
@@ -125,7 +125,7 @@ def clear_update_marker(directory: Path, node: str) -> None:
 def _read(store: Store) -> Snapshot:
     answer = store.read(("",))
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store did not answer, so there may be no quorum: {answer.reason}")
+        raise StoreError(f"the store did not answer, so there may be no quorum: {answer.reason}; {OUTAGE_ADVICE}")
     return leave_out_invalid(answer)
 
 

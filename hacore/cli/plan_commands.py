@@ -158,7 +158,8 @@ def failures(path: Path, count: int, as_json: bool) -> None:
     """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
 
     Each failure begins with the services where `hacore apply` would put them in an empty cluster. The store needs a
-    majority of the file's store_members, which are its nodes by default.
+    majority of the file's store_members, which are its nodes by default. Without store_members, two nodes that both
+    have fence devices count as a pair, of which either takes over.
 
     \b
     Exit codes: 0 all survive; 1 a service does not, a rule cannot be followed, or FILE has a mistake; 2 usage error.
@@ -178,7 +179,9 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
     survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
     failed = f"any {count} nodes" if count > 1 else "any node"
     yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
-    if result.is_store_assumed:
+    if result.is_pair_assumed:
+        yield "assumed: the nodes are a pair, of which either takes over; otherwise set store_members in the file"
+    elif result.is_store_assumed:
         yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
 
 

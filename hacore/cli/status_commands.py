@@ -12,15 +12,15 @@ from pathlib import Path
 import click
 from msgspec import to_builtins
 
-from hacore.api.node_queries import OUTAGE_WARNING, PeerStatus, ask_peers
-from hacore.api.status_reader import ClusterStatus, StatusReader
+from hacore.api.node_queries import PeerStatus, ask_peers, get_outage_warning
+from hacore.api.status_reader import ClusterStatus, StatusReader, diagnose_outage
 from hacore.api.store_access import connect_store
 from hacore.cli.options import json_option, needs_extra, open_listener, places_option
 from hacore.cli.output import format_columns, print_json
 from hacore.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.drivers.stores import StoreError
 from hacore.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
-from hacore.explain.conditions import format_age
+from hacore.explain.conditions import Condition, format_age
 from hacore.explain.findings import Finding
 from hacore.linux.clock import time_of_day_s
 from hacore.protocol.locks import FENCING_OWNER
@@ -49,6 +49,7 @@ and these are shown as "was online" or "was started". A node that has just faile
 times out; see `hacore timing`.
 
 If the store does not answer, the nodes are asked directly whose leases they extend, and the exit code is 1.
+Each etcd member is checked, too, to tell a wrong clock, lost large packets and a member that is down apart.
 
 \b
 Examples:
@@ -77,16 +78,23 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
         try:
             current = reader.read()
         except StoreError:
-            peers = ask_peers(directory)
-            if peers and as_json:
-                print_json({"directory": str(directory), "revision": None, "peers": to_builtins(peers)})
-            elif peers:
-                click.echo("\n".join(_format_outage(peers)))
+            _print_outage(directory, as_json=as_json)
             raise
     if as_json:
         print_json({"directory": str(directory), **current.to_json()})
     else:
         click.echo("\n".join(_format_status(current)))
+
+
+def _print_outage(directory: Path, *, as_json: bool) -> None:
+    peers, conditions = ask_peers(directory), diagnose_outage(directory)
+    if not (peers or conditions):
+        return
+    if as_json:
+        warnings = {"warnings": [it.text for it in conditions], "warning_details": to_builtins(conditions)}
+        print_json({"directory": str(directory), "revision": None, "peers": to_builtins(peers), **warnings})
+    else:
+        click.echo("\n".join(_format_outage(directory, peers, conditions)))
 
 
 def _watch(directory: Path, reader: StatusReader) -> None:
@@ -95,16 +103,17 @@ def _watch(directory: Path, reader: StatusReader) -> None:
             try:
                 lines = _format_status(reader.read())
             except StoreError as problem:  # the next attempt may succeed
-                lines = [*_format_outage(ask_peers(directory)), str(problem)]
+                lines = [*_format_outage(directory, ask_peers(directory), diagnose_outage(directory)), str(problem)]
             click.clear()
             click.echo("\n".join(lines))
             time.sleep(REFRESH_INTERVAL_S)
 
 
-def _format_outage(peers: Mapping[str, PeerStatus]) -> list[str]:
+def _format_outage(directory: Path, peers: Mapping[str, PeerStatus], conditions: Iterable[Condition]) -> list[str]:
     """Return the lines that are shown while the store does not answer."""
+    causes = format_columns(("warning", condition.text) for condition in conditions)
     if not peers:
-        return []
+        return causes
     rows = []
     for node, peer in peers.items():
         reach = "reachable" if peer.addresses else "unreachable"
@@ -114,7 +123,7 @@ def _format_outage(peers: Mapping[str, PeerStatus]) -> list[str]:
         else:  # a node that reaches the store needs no extension
             lease = "no extension of its lease seen; its services may be running"
         rows.append(("node", node, reach, lease))
-    return [*format_columns([("warning", OUTAGE_WARNING)]), *format_columns(rows)]
+    return [*format_columns([("warning", get_outage_warning(directory))]), *format_columns(rows), *causes]
 
 
 def _format_status(status: ClusterStatus) -> list[str]:

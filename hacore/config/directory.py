@@ -26,6 +26,7 @@ from hacore.config.machine import load_config, open_store
 from hacore.documents.schema import MEMBERS, SETTINGS, STATUS, Settings, check_node, dump, members_of, settings_of
 from hacore.documents.validation import DocumentFilter
 from hacore.drivers.stores import StoreError
+from hacore.errors import OUTAGE_ADVICE
 from hacore.linux.clock import now_s
 from hacore.protocol.durations import Timing, TimingError
 from hacore.protocol.requests import Committed, Snapshot, Unavailable
@@ -115,5 +116,5 @@ def read_documents(directory: Path, *keys: str) -> Snapshot:
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
         answer = store.read(keys)
     if isinstance(answer, Unavailable):
-        raise StoreError(f"the store of {directory} does not answer: {answer.reason}")
+        raise StoreError(f"the store of {directory} does not answer: {answer.reason}; {OUTAGE_ADVICE}")
     return answer

@@ -182,6 +182,8 @@ CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containme
 """The findings for the forecast of resets. No decision depends on them."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
+AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
+"""Whether the node has a copy of the certificate authority."""
 PREREQUISITES_REPORT: NodeReport[dict[str, Lack | str]] = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
 LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
@@ -201,6 +203,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     CONTAINMENT_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
+    AUTHORITY_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
 )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum, auto
 from typing import Literal, NamedTuple, TypeAlias
 
 
@@ -201,6 +202,26 @@ class Software:
     units: Sequence[Unit] = ()
 
 
+class EtcdContact(StrEnum):
+    """How a request to one etcd member has ended. :mod:`hacore.evidence.etcd_verdicts` decides what that means."""
+
+    HAS_LEADER = auto()
+    NO_LEADER = auto()
+    NEVER_STARTED = auto()
+    """The member has no address for clients yet."""
+    NO_CONNECTION = auto()
+    REFUSED = auto()
+    STALLED = auto()
+    """The TCP connection was opened, but the answer was not complete in time."""
+    DATE_REJECTED_HERE = auto()
+    """The member's certificate has expired or is not valid yet, by this machine's clock."""
+    DATE_REJECTED_THERE = auto()
+    """The member reports the same of this machine's certificate."""
+    CERTIFICATE_REJECTED = auto()
+    """Either side has rejected a certificate for another reason, or without giving one."""
+    OTHER_ERROR = auto()
+
+
 @dataclass(frozen=True, slots=True)
 class EtcdMemberHealth:
     """An etcd member with a vote."""
@@ -209,6 +230,11 @@ class EtcdMemberHealth:
     url: str
     problem: str
     """Why it does not count for the quorum; "" if it does."""
+    contact: EtcdContact = EtcdContact.OTHER_ERROR
+    answers_in_small_packets: bool = False
+    """Whether the same request was answered in small packets, between two stalls with packets of the usual size."""
+    clock_offset_s: float | None = None
+    """How far its clock is ahead of this machine's; None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +245,12 @@ class EtcdHealth:
     """Empty if etcd does not list them."""
     expiry_s: Mapping[str, float]
     """When each certificate expires, in seconds since 1970; by the name of its etcd member, or the client's file."""
+    is_listed_by_etcd: bool = True
+    """False if the store does not answer. The members are then the endpoints in hacore.toml, named by their URLs."""
+    endpoint_count: int = 1
+    """How many endpoints hacore.toml lists."""
+    is_own_certificate_valid: bool = True
+    """By this machine's clock. Also true without a certificate."""
 
     def has_quorum_without(self, names: Collection[str]) -> bool:
         left = [voter for voter in self.members if not voter.problem and voter.name not in names]

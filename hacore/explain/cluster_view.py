@@ -30,6 +30,7 @@ from hacore.documents.node_reports import (
 from hacore.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
+    PAIR_KEY,
     RESOURCES,
     SETTINGS,
     UNREADABLE,
@@ -307,6 +308,11 @@ class ClusterView:
         lock = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY])
         age_s = self._get_heartbeat_age_s(lock.owner or self.manager.master)
         return MasterStatus(lock.owner or None, self.has_master, lock.token, lock.renewals, age_s)
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether the cluster has only two machines, of which either may take over."""
+        return bool(self.snapshot[PAIR_KEY].value)
 
     @property
     def needs_master(self) -> bool:

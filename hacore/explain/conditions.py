@@ -17,6 +17,7 @@ from typing import Self
 
 from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
 from hacore.documents.node_reports import (
+    AUTHORITY_REPORT,
     CONTAINMENT_REPORT,
     DISK_REPORT,
     HANGS_REPORT,
@@ -25,8 +26,9 @@ from hacore.documents.node_reports import (
     describe_defects,
     describe_doubtful_start,
 )
-from hacore.documents.schema import UNREADABLE, format_memory, members_of
-from hacore.evidence.observations import EtcdHealth
+from hacore.documents.schema import UNREADABLE, format_memory, members_of, settings_of
+from hacore.evidence.etcd_verdicts import MemberVerdict, has_leader, has_other_time, is_majority_absent, judge_member
+from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.explain.cluster_view import (
     ClusterView,
@@ -45,7 +47,10 @@ from hacore.protocol.tables.service_table import SERVICE
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
 EXPIRY_WARNING_DAYS = 60
-RENEWAL_ADVICE = "renew it, on the machine that made it: hacore init --tls --rotate certificates"
+RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore init --tls --rotate certificates"
+CLOCK_OR_RENEWAL_ADVICE = (
+    f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
+)
 OFFLINE_STATES = frozenset({"unknown", "gone"})
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
@@ -114,6 +119,20 @@ class WarningCode(StrEnum):
     """A part of the document cannot be used."""
     ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER, Severity.WARNING
     """An etcd member does not answer, or reaches no leader."""
+    ETCD_PACKETS_LOST = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member answers this machine only in small packets. Check the MTU."""
+    ETCD_CLOCK_DIFFERS = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """The clocks of an etcd member and of this machine differ by over a minute, or disagree about a certificate."""
+    ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member rejects this machine's certificate, or the reverse. A wrong clock may be the cause."""
+    ETCD_NO_MAJORITY = auto(), Subject.CLUSTER, Severity.WARNING
+    """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
+    ETCD_SINGLE_MEMBER = auto(), Subject.CLUSTER, Severity.WARNING
+    """etcd has only one voting member, although there are several nodes and endpoints."""
+    AUTHORITY_SINGLE_COPY = auto(), Subject.NODE, Severity.WARNING
+    """No other node reports a copy of the certificate authority."""
+    PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE, Severity.WARNING
+    """The node of a pair has no fence device, so the other node cannot take over by itself."""
     CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
     """The certificate of an etcd member, or of this machine, expires within 60 days."""
     RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING
@@ -306,8 +325,10 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
         yield from _check_service(view, sid, service)
     yield from _check_node_reports(view)
     yield from _check_leases(view)
+    yield from _check_authority(view)
     if view.etcd:
-        yield from _check_etcd(view.etcd, view.time_of_day_s)
+        yield from find_etcd_conditions(view.etcd, is_pair=view.is_pair, nodes=members_of(view.snapshot))
+        yield from _check_expiry(view.etcd, view.time_of_day_s)
 
 
 def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
@@ -413,18 +434,146 @@ def _check_rules(view: ClusterView) -> Iterator[Condition]:
         yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules check`")
 
 
-def _check_etcd(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
-    """Yield the conditions of etcd's members and certificates."""
-    working = [member.name for member in health.members if not member.problem]
-    effect, remedy = "", "see `systemctl status etcd` there"
-    if not health.has_quorum_without(()):  # the store has answered, so a majority was working
-        remedy += "; if etcd runs, check the network from this machine, including its MTU"
-    elif not health.has_quorum_without(working[:1]):
-        effect = f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
+def _check_authority(view: ClusterView) -> Iterator[Condition]:
+    holders = [node for node in members_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
+    if len(holders) == 1:
+        (node,) = holders
+        problem = f"{node} is the only node with the certificate authority, which joins and renewals need"
+        remedy = (
+            f"{_IF_OWN_ETCD}, run `hacore join root@{node}` on another node, even one that has joined; "
+            "otherwise copy the directory `authority`, which is beside hacore.toml, to another node"
+        )
+        yield Condition(WarningCode.AUTHORITY_SINGLE_COPY, node, problem, remedy)
+
+
+# ---------------------------------------------------------------------------------------------------------------- etcd
+
+_IF_OWN_ETCD = "if hacore has set etcd up"
+_CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
+_MEMBER_TEXTS = {
+    MemberVerdict.UNREACHABLE: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "no TCP connection opens, so its machine is off or cut off",
+        "check its power and the network",
+    ),
+    MemberVerdict.NOT_RUNNING: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "etcd does not run there, or a firewall rejects the connection",
+        "see `systemctl status etcd` there",
+    ),
+    MemberVerdict.NOT_SERVING: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "it accepts connections but does not answer, as when etcd hangs or has had no quorum since its start",
+        "run `hacore doctor` and `journalctl -u etcd` there",
+    ),
+    MemberVerdict.NO_LEADER: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "it runs, but is not part of a majority",
+        "if the other members run, check the network between the members",
+    ),
+    MemberVerdict.LARGE_PACKETS_LOST: (
+        WarningCode.ETCD_PACKETS_LOST,
+        "it runs and answers in small packets, but large packets are lost",
+        "compare the MTU of both machines (`ip link`) with that of the network between them",
+    ),
+    MemberVerdict.CLOCKS_DIFFER: (
+        WarningCode.ETCD_CLOCK_DIFFERS,
+        "it runs, but the date of a certificate is rejected, and {clocks}",
+        _CLOCK_ADVICE,
+    ),
+    MemberVerdict.OUT_OF_DATE_HERE: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but its certificate is not valid by this machine's clock",
+        CLOCK_OR_RENEWAL_ADVICE,
+    ),
+    MemberVerdict.OUT_OF_DATE_THERE: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but this machine's certificate is valid neither there nor here",
+        CLOCK_OR_RENEWAL_ADVICE,
+    ),
+    MemberVerdict.CERTIFICATE_REJECTED: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but a certificate is rejected",
+        "check the clocks and the certificates: run `timedatectl` and `hacore doctor` on both machines",
+    ),
+    MemberVerdict.UNKNOWN: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "the cause is unknown",
+        "run `hacore doctor` and `journalctl -u etcd` there",
+    ),
+}
+"""The code, the meaning and the remedy of each verdict."""
+_REPLACEMENTS = {
+    MemberVerdict.UNREACHABLE: "that machine is lost for good, run `hacore join root@ANY-NODE --replace` on a new one",
+    MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore join --replace` there",
+}
+"""Further remedies, each after its condition. They need a quorum."""
+
+
+def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool, nodes: Collection[str] = ()) -> Iterator[Condition]:
+    """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     for member in health.members:
         if member.problem:
-            problem = f"etcd's member {member.name} fails its check from this machine ({member.problem}){effect}"
-            yield Condition(WarningCode.ETCD_MEMBER_DOWN, member.name, problem, remedy)
+            yield _describe_failing_member(health, member)
+        if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
+            problem = f"etcd's member {member.name} answers, but {_compare_clocks(member)}"
+            yield Condition(WarningCode.ETCD_CLOCK_DIFFERS, member.name, problem, _CLOCK_ADVICE)
+    if is_majority_absent(health):
+        yield _describe_absent_majority(is_pair=is_pair)
+    if len(health.members) == 1 and health.endpoint_count > 1 and len(nodes) > 1:
+        name = health.members[0].name
+        problem = f"{name} is etcd's only voting member, so the store is lost if that machine is"
+        remedy = (
+            f"add members: {_IF_OWN_ETCD}, run `hacore join root@{name}` on the other machines, "
+            "with --replace for those that were members"
+        )
+        if is_pair:
+            remedy = (
+                "the other machine rejoins by itself once it runs: see `systemctl status hacore-takeover` there; "
+                f"a new machine needs `hacore join root@{name}`, with --replace if it replaces one"
+            )
+        yield Condition(WarningCode.ETCD_SINGLE_MEMBER, "", problem, remedy)
+
+
+def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Condition:
+    verdict = judge_member(health, member)
+    code, meaning, remedy = _MEMBER_TEXTS[verdict]
+    meaning = meaning.format(clocks=_compare_clocks(member))
+    problem = f"etcd's member {member.name} fails its check from this machine ({member.problem}): {meaning}"
+    working = [other.name for other in health.members if not other.problem]
+    needs_all = health.has_quorum_without(()) and not health.has_quorum_without(working[:1])
+    if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
+        problem += f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
+    if verdict in _REPLACEMENTS and has_leader(health):
+        remedy += f"; {_IF_OWN_ETCD} and {_REPLACEMENTS[verdict]}"
+    return Condition(code, member.name, problem, remedy)
+
+
+def _compare_clocks(member: EtcdMemberHealth) -> str:
+    if member.clock_offset_s is None:
+        return "its clock differs from this machine's"
+    direction = "ahead of" if member.clock_offset_s > 0 else "behind"
+    return f"its clock is {format_age(abs(member.clock_offset_s))} {direction} this machine's"
+
+
+def _describe_absent_majority(*, is_pair: bool) -> Condition:
+    problem = "this machine reaches no majority of the etcd members in hacore.toml"
+    restore = "if no member has usable data, run `hacore restore FILE`; see docs/howto/lost-majority.md"
+    if is_pair:
+        remedy = (
+            "a machine of a pair takes over by itself, and `systemctl status hacore-takeover` shows why it waits; "
+            "if the fence device is dead or the survivor has booted alone, switch the other machine off, "
+            f"and only then run `hacore recover` on the survivor; {restore}"
+        )
+    else:
+        remedy = (
+            f"start them, or fix the network; {_IF_OWN_ETCD} and the majority is lost for good, switch the other "
+            f"machines off, and only then run `hacore recover` on a surviving machine with a member; {restore}"
+        )
+    return Condition(WarningCode.ETCD_NO_MAJORITY, "", problem, remedy)
+
+
+def _check_expiry(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
     for subject, expiry_s in health.expiry_s.items():
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:
@@ -455,6 +604,7 @@ def _check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Cond
         end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
     yield from _check_watchdog(view, name)
+    yield from _check_pair(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
@@ -488,7 +638,9 @@ def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Conditi
         problem = f"{name} is being fenced: its services are recovered when its lock has expired"
         return Condition(WarningCode.NODE_FENCING, name, problem)
     expiry = f"expires {lock.grace_s:g} s later than usual" if lock.grace_s else "does not expire"
-    if lock.peers == (name,):
+    if view.is_pair:
+        problem = f"{name} is a node of a pair, so its services are recovered only when it is verified to be off"
+    elif lock.peers == (name,):
         problem = f"{name} was the last node that ran, so its lock {expiry}"
     else:
         problem = f"the lock of {name} {expiry}, because it lists no running node, only {' and '.join(lock.peers)}"
@@ -503,6 +655,12 @@ def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
         yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
 
 
+def _check_pair(view: ClusterView, name: str) -> Iterator[Condition]:
+    if view.is_pair and view.nodes[name].member and not settings_of(view.snapshot).fencing.get(name):
+        problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
+        yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore fencing add --help`")
+
+
 def _check_leases(view: ClusterView) -> Iterator[Condition]:
     if not any(view.extenders.values()):
         return
@@ -513,6 +671,8 @@ def _check_leases(view: ClusterView) -> Iterator[Condition]:
         elif node in view.silent_lock_holders:
             problem = f"the lease of {node} is not extended, so its services may be down"
             yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, f"see `hacore why outage {node}`")
+    if view.is_pair:  # each node extends its own lease
+        return
     problem = "an extended lease needs every node that was online, so do not stop any"
     yield Condition(WarningCode.ALL_NODES_NEEDED, "", problem, "check the store: `hacore doctor`")
 

@@ -15,6 +15,8 @@ class FindingCode(StrEnum):
 
     ACCESS_DENIED = auto()
     """A file cannot be read, so not everything was checked."""
+    AUTHORITY_SINGLE_COPY = auto()
+    """Only one node reports a copy of the certificate authority."""
     AUTOSTART_FOUND = auto()
     """Something starts by itself, and may belong to a service."""
     CERTIFICATE_EXPIRING = auto()
@@ -51,12 +53,22 @@ class FindingCode(StrEnum):
     """A part of a document cannot be used."""
     DOCUMENT_LARGE = auto()
     """A document approaches etcd's default limit for a request."""
+    ETCD_CERTIFICATE_REJECTED = auto()
+    """An etcd member rejects this machine's certificate, or the reverse."""
+    ETCD_CLOCK_DIFFERS = auto()
+    """The clocks of an etcd member and of this machine differ."""
     ETCD_MEMBER_DOWN = auto()
     """An etcd member does not answer."""
     ETCD_NO_AUTHENTICATION = auto()
     """etcd is used without a user."""
+    ETCD_NO_MAJORITY = auto()
+    """At least half of etcd's endpoints accept no connection from this machine, and none has a leader."""
+    ETCD_PACKETS_LOST = auto()
+    """An etcd member answers this machine only in small packets."""
     ETCD_PLAIN_HTTP = auto()
     """etcd is used without TLS."""
+    ETCD_SINGLE_MEMBER = auto()
+    """etcd has only one voting member, although there are several nodes and endpoints."""
     ETCD_UNSAFE_VERSION = auto()
     """Members of this etcd version can disagree about the data."""
     FENCING_DEVICE_FAILED = auto()
@@ -125,6 +137,8 @@ class FindingCode(StrEnum):
     """This node is not a member of the cluster."""
     STORE_UNAVAILABLE = auto()
     """The store does not answer, or refuses a write."""
+    TAKEOVER_INACTIVE = auto()
+    """`hacore-takeover.service` is not active on this machine of a pair."""
     TIMING_INVALID = auto()
     """No node can start with this timing."""
     UNIT_CHANGED = auto()

@@ -33,7 +33,7 @@ from hacore.documents.schema import (
 from hacore.documents.validation import valid_value
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.stores.encoding import count_bytes
-from hacore.errors import StoreUnavailableError
+from hacore.errors import OUTAGE_ADVICE, StoreUnavailableError
 from hacore.explain.cluster_history import (
     CHANGES,
     MAX_BYTES,
@@ -87,7 +87,7 @@ def append(store: Store, key: str, new: Sequence[Entry]) -> None:
 def _read(store: Store, prefix: str) -> Snapshot:
     answer = store.read((prefix,))
     if isinstance(answer, Unavailable):
-        raise StoreUnavailableError(f"the store did not answer: {answer.reason}")
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
     return answer
 
 

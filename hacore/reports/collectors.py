@@ -16,8 +16,10 @@ from math import inf
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from hacore.config.store_backends import EtcdBackend, StoreBackend
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import (
+    AUTHORITY_REPORT,
     DISK_REPORT,
     LOAD_REPORT,
     PREREQUISITES_REPORT,
@@ -366,3 +368,19 @@ class SoftdogCollector(Collector[bool]):
     def collect(self, _duties: NodeDuties) -> bool:
         expects_hardware = self._device == "auto" and (self._home / HARDWARE_MARK).exists()
         return expects_hardware and is_hardware_missing(watchdog_info.SYSTEM_ROOT)
+
+
+class AuthorityCollector(Collector[bool]):
+    """Checks whether the cluster's directory has the certificate authority of :mod:`hacore.config.credentials`."""
+
+    report = AUTHORITY_REPORT
+    interval_s = 10.0
+
+    def __init__(self, directory: Path, store: StoreBackend) -> None:
+        self._directory, self._store = directory, store
+
+    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
+        return isinstance(self._store, EtcdBackend) and bool(self._store.ca)
+
+    def collect(self, _duties: NodeDuties) -> bool:
+        return (self._directory / "authority" / "authority.pem").exists()

@@ -34,6 +34,7 @@ from hacore.protocol.requests import (
     run_requests,
 )
 from hacore.reports.collectors import (
+    AuthorityCollector,
     Collector,
     DiskCollector,
     LoadCollector,
@@ -80,6 +81,7 @@ class LrmHost(DaemonHost[Lrm]):
             replicas,
             PrerequisiteCollector(home),
             SoftdogCollector(home, self.config.watchdog.device),
+            AuthorityCollector(directory, self.config.store),
         ]
         self.publishers = [ReportPublisher(collector, self.connect, self.warn) for collector in collectors]
         self.handlers |= self.peers.handlers

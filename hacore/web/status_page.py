@@ -28,7 +28,7 @@ from starlette.staticfiles import StaticFiles
 
 from hacore.api.events.explanations import Explanation, explain_event, explain_present, explain_stored_present
 from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
-from hacore.api.node_queries import OUTAGE_WARNING, ask_peers
+from hacore.api.node_queries import ask_peers, get_outage_warning
 from hacore.api.status_reader import ClusterMonitor
 from hacore.api.store_access import has_cluster
 from hacore.api.timing import TimingReport
@@ -125,7 +125,8 @@ def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
             if not has_cluster(monitor.directory):
                 return {"problem": str(problem), "has_no_cluster": True, "timing": TimingReport.of({}).to_json()}
             peers = ask_peers(monitor.directory)
-            return {"problem": str(problem), "peers": peers, "advice": OUTAGE_WARNING if peers else ""}
+            advice = get_outage_warning(monitor.directory) if peers else ""
+            return {"problem": str(problem), "peers": peers, "advice": advice}
     except ConfigError as problem:
         return {"problem": str(problem)}
 

@@ -35,7 +35,7 @@ from typing import Any
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
-from hacore.drivers.stores.etcd_admin import SpaceReport, read_health, read_space
+from hacore.drivers.stores.etcd_admin import SpaceReport, probe_endpoints, read_health, read_space
 from hacore.drivers.stores.etcd_connection import EtcdConnection, NoAnswerError, TlsFiles, as_no_answer
 from hacore.drivers.stores.etcd_gateway import TRANSACTION_PATH, Gateway
 from hacore.evidence.observations import EtcdHealth
@@ -292,7 +292,7 @@ class EtcdStore:
         """
         endpoint = self._gateway.endpoints[0]
         with as_no_answer(endpoint, sent=True):
-            return str(json.loads(self._gateway.fetch(endpoint, "/version").text)["etcdserver"])
+            return str(json.loads(self._gateway.fetch(endpoint, "/version"))["etcdserver"])
 
     def read_space(self) -> SpaceReport:
         """Return how much space the etcd members use; works without a quorum, too."""
@@ -301,6 +301,10 @@ class EtcdStore:
     def read_health(self) -> EtcdHealth:
         """Return which etcd members work, and when the certificates expire."""
         return read_health(self._gateway, self._tls)
+
+    def probe_endpoints(self) -> EtcdHealth:
+        """Return the same for the endpoints; works without a quorum, too."""
+        return probe_endpoints(self._gateway, self._tls)
 
     def close(self) -> None:
         """See :meth:`hacore.drivers.stores.Store.close`."""

@@ -8,22 +8,32 @@ of the last compaction not at all.
 
 from __future__ import annotations
 
+import http.client
 import json
+import socket
+import ssl
 import time
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, replace
+from email.utils import parsedate_to_datetime
 from itertools import cycle
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_connection import EtcdEndpoint, Message, NoAnswerError, TlsFiles
+from hacore.drivers.stores.etcd_connection import (
+    EtcdConnection,
+    EtcdEndpoint,
+    Message,
+    NoAnswerError,
+    TlsFiles,
+    connect_socket,
+)
 from hacore.drivers.stores.etcd_gateway import Gateway
-from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
-from hacore.linux.clock import now_s
+from hacore.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.linux.clock import now_s, time_of_day_s
 
 CALL_TIMEOUT_S = 3.0
 RETRY_INTERVAL_S = 0.2
@@ -246,7 +256,7 @@ def read_space(gateway: Gateway) -> SpaceReport:
 
 
 def _read_space_of(gateway: Gateway, endpoint: EtcdEndpoint) -> EtcdMemberSpace:
-    values = dict(line.partition(" ")[::2] for line in gateway.fetch(endpoint, "/metrics").text.splitlines())
+    values = dict(line.partition(" ")[::2] for line in gateway.fetch(endpoint, "/metrics").splitlines())
 
     def parse(name: str) -> int:
         try:
@@ -270,35 +280,131 @@ def _read_alarm(gateway: Gateway) -> bool | None:
     return any(alarm.get("alarm") == "NOSPACE" for alarm in answer.get("alarms", ()))
 
 
-def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
-    """Return the health of all voters that etcd lists, because hacore.toml need not name all of them.
+SMALL_PACKETS = ((socket.IPPROTO_TCP, socket.TCP_MAXSEG, 536), (socket.SOL_SOCKET, socket.SO_RCVBUF, 1024))
+"""Socket options for segments that every path must carry (RFC 9293, section 3.7.1), in both directions. The small
+window keeps virtual links from merging the segments of the answer."""
+SAMPLE_BYTES = 10_000
+"""More than a jumbo frame holds, but little for a slow link."""
+_DATE_ERRORS = frozenset({9, 10})
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+_ALERTS = {
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": EtcdContact.DATE_REJECTED_THERE,
+    "SSLV3_ALERT_BAD_CERTIFICATE": EtcdContact.CERTIFICATE_REJECTED,
+    "TLSV1_ALERT_UNKNOWN_CA": EtcdContact.CERTIFICATE_REJECTED,
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": EtcdContact.CERTIFICATE_REJECTED,
+}
+"""By OpenSSL's name of the TLS alert that an etcd member has sent."""
 
-    They are asked at once, so that those that are down cost the gateway's timeout only once.
-    """
-    voters, expiry_s = [], {}
+
+def read_health(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
+    """Return the health of all voters that etcd lists, because hacore.toml need not name all of them."""
+    listed = []
     with suppress(NoAnswerError, StoreError):
         listed = parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
-        voters = sorted(
-            (etcd_member for etcd_member in listed if not etcd_member.is_learner),
-            key=lambda etcd_member: etcd_member.name,
-        )
-    with suppress(StoreError):  # then no call works
-        expiry_s.update(tls.read_expiry_s() if tls else {})
-    with ThreadPoolExecutor(max(1, len(voters))) as pool:
-        answers = list(pool.map(partial(_ask, gateway), voters))
-    expiry_s.update({etcd_member.name: at_s for etcd_member, at_s in answers if at_s})
-    return EtcdHealth([etcd_member for etcd_member, _ in answers], expiry_s)
+    voters = sorted((voter.name or voter.peer_url, voter.client_url) for voter in listed if not voter.is_learner)
+    return _probe_all(gateway, tls, voters)
 
 
-def _ask(gateway: Gateway, etcd_member: EtcdMember) -> tuple[EtcdMemberHealth, float | None]:
-    """Return the etcd member's health, and when its certificate expires."""
-    # /health would also fail for an alarm, which is reported separately.
-    health = partial(EtcdMemberHealth, etcd_member.name or etcd_member.peer_url, etcd_member.client_url)
-    if not etcd_member.client_url:
-        return health("it has never started"), None
+def probe_endpoints(gateway: Gateway, tls: TlsFiles | None) -> EtcdHealth:
+    """Return the health of the endpoints. The list of members needs a login, and a login needs a quorum."""
+    health = _probe_all(gateway, tls, [(endpoint.url, endpoint.url) for endpoint in gateway.endpoints])
+    return replace(health, is_listed_by_etcd=False)
+
+
+def _probe_all(gateway: Gateway, tls: TlsFiles | None, targets: Sequence[tuple[str, str]]) -> EtcdHealth:
+    """Probe the etcd members with these names and URLs at once, so that their timeouts do not add up."""
     try:
-        page = gateway.fetch(EtcdEndpoint(etcd_member.client_url), "/metrics")
-    except (NoAnswerError, StoreError, ValueError) as problem:
-        return health(str(problem)), None
-    has_leader = "etcd_server_has_leader 0" not in page.text.splitlines()
-    return health("" if has_leader else "it reaches no leader"), page.certificate_expiry_s
+        expiry_s, is_valid = tls.read_expiry_s() if tls else {}, True
+    except StoreError:
+        expiry_s, is_valid = {}, False
+    probes = [_MemberProbe(name, url, tls) for name, url in targets]
+    with ThreadPoolExecutor(max(1, len(probes))) as pool:
+        members = list(pool.map(lambda probe: probe.observe(gateway.timeout_s), probes))
+    expiry_s.update({probe.name: probe.expiry_s for probe in probes if probe.expiry_s})
+    return EtcdHealth(members, expiry_s, endpoint_count=len(gateway.endpoints), is_own_certificate_valid=is_valid)
+
+
+@dataclass
+class _MemberProbe:
+    """Requests ``/metrics`` of one etcd member. That page fills many packets, and unlike ``/health`` ignores alarms."""
+
+    name: str
+    url: str
+    tls: TlsFiles | None
+    expiry_s: float | None = None
+    """When the etcd member's certificate expires, once that was accepted."""
+
+    def observe(self, timeout_s: float) -> EtcdMemberHealth:
+        """Send one request. If it fails, repeat it with one thing changed, which shows whether that is the cause."""
+        if not self.url:
+            return self._report(EtcdContact.NEVER_STARTED, "it has never started")
+        first = self._request(timeout_s)
+        if first.contact is EtcdContact.DATE_REJECTED_HERE:
+            return replace(first, clock_offset_s=self._request(timeout_s, checks_dates=False).clock_offset_s)
+        if first.contact is EtcdContact.STALLED:
+            return replace(first, answers_in_small_packets=self._needs_small_packets(timeout_s / 2))
+        return first
+
+    def _needs_small_packets(self, timeout_s: float) -> bool:
+        small = self._request(timeout_s, SAMPLE_BYTES, SMALL_PACKETS)
+        if small.contact not in {EtcdContact.HAS_LEADER, EtcdContact.NO_LEADER}:
+            return False
+        return self._request(timeout_s, SAMPLE_BYTES).contact is EtcdContact.STALLED  # the stall may just have ended
+
+    def _request(
+        self,
+        timeout_s: float,
+        max_bytes: int | None = None,
+        options: Sequence[tuple[int, int, int]] = (),
+        *,
+        checks_dates: bool = True,
+    ) -> EtcdMemberHealth:
+        until_s, sock = now_s() + timeout_s, None
+        try:
+            endpoint = EtcdEndpoint(self.url)
+            with connect_socket(endpoint, None, until_s, options) as sock:
+                sock.settimeout(max(until_s - now_s(), 0.001))
+                secured = self._start_tls(sock, endpoint, checks_dates=checks_dates)
+                with closing(EtcdConnection(endpoint, None, until_s, secured)) as connection:
+                    if checks_dates:
+                        self.expiry_s = connection.certificate_expiry_s()
+                    return self._read_page(connection.get("/metrics", until_s), max_bytes)
+        except (OSError, http.client.HTTPException, ValueError, StoreError) as problem:
+            return self._report(*_classify_failure(problem, is_connected=sock is not None))
+
+    def _start_tls(self, sock: socket.socket, endpoint: EtcdEndpoint, *, checks_dates: bool) -> socket.socket:
+        if not (self.tls and endpoint.secure):
+            return sock
+        if checks_dates:
+            return self.tls.wrap_socket(sock, endpoint.host)
+        return self.tls.make_undated_context().wrap_socket(sock, server_hostname=endpoint.host)
+
+    def _read_page(self, response: http.client.HTTPResponse, max_bytes: int | None) -> EtcdMemberHealth:
+        if response.status != http.client.OK:
+            return self._report(EtcdContact.OTHER_ERROR, f"/metrics answers with HTTP {response.status}")
+        offset_s = None
+        with suppress(ValueError):
+            offset_s = parsedate_to_datetime(response.getheader("Date", "")).timestamp() - time_of_day_s()
+        if b"etcd_server_has_leader 0" in response.read(max_bytes).splitlines():
+            return self._report(EtcdContact.NO_LEADER, "it reaches no leader", offset_s)
+        return self._report(EtcdContact.HAS_LEADER, "", offset_s)
+
+    def _report(self, contact: EtcdContact, problem: str, offset_s: float | None = None) -> EtcdMemberHealth:
+        return EtcdMemberHealth(self.name, self.url, problem, contact, clock_offset_s=offset_s)
+
+
+def _classify_failure(problem: Exception, *, is_connected: bool) -> tuple[EtcdContact, str]:
+    """Return how a request has failed, and the system's message. ``is_connected``: whether TCP had connected."""
+    match problem:
+        case ssl.SSLCertVerificationError(verify_code=code):
+            contact = EtcdContact.DATE_REJECTED_HERE if code in _DATE_ERRORS else EtcdContact.CERTIFICATE_REJECTED
+            return contact, problem.verify_message
+        case ssl.SSLError(reason=reason) if reason in _ALERTS:
+            return _ALERTS[reason], reason
+        case ConnectionRefusedError():
+            return EtcdContact.REFUSED, "connection refused"
+        case OSError() if not is_connected:
+            return EtcdContact.NO_CONNECTION, problem.strerror or str(problem)
+        case TimeoutError():
+            return EtcdContact.STALLED, "timed out"
+    return EtcdContact.OTHER_ERROR, str(problem) or type(problem).__name__

@@ -13,7 +13,7 @@ import io
 import json
 import socket
 import ssl
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,9 @@ from hacore.drivers.stores import StoreError
 from hacore.errors import HacoreError
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
+
+NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 
 
 class TlsFiles:
@@ -48,6 +51,12 @@ class TlsFiles:
         """Return the result of :func:`read_expiry_s` by the certificate's path, if there is one. Raises StoreError."""
         ca, cert, key = self._paths
         return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if cert and key else {}
+
+    def make_undated_context(self) -> ssl.SSLContext:
+        """Return a context that checks all but the dates of certificates. Send no secret with it. Raises StoreError."""
+        context = _make_context(*self._paths)
+        context.verify_flags |= NO_CHECK_TIME
+        return context
 
     def _read_again(self) -> None:
         self._context = _make_context(*self._paths)
@@ -181,11 +190,16 @@ class _DeadlineSocket(io.RawIOBase):
 
 
 class EtcdConnection:
-    """A connection to an endpoint. Raises OSError, or HTTPException for invalid HTTP, at ``until_s`` at the latest."""
+    """A connection to an endpoint. Raises OSError, or HTTPException for invalid HTTP, at ``until_s`` at the latest.
 
-    def __init__(self, endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float) -> None:
+    It takes ``sock`` over if that is given, instead of connecting.
+    """
+
+    def __init__(
+        self, endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float, sock: socket.socket | None = None
+    ) -> None:
         self.endpoint, self.reusable = endpoint, True
-        self._sock = _DeadlineSocket(_connect(endpoint, tls if endpoint.secure else None, until_s))
+        self._sock = _DeadlineSocket(sock or connect_socket(endpoint, tls if endpoint.secure else None, until_s))
         self._http = http.client.HTTPConnection(endpoint.host, endpoint.port)
         self._http.auto_open = 0
         self._http.sock = self._sock
@@ -237,14 +251,21 @@ class EtcdConnection:
         self._sock.sock.close()
 
 
-def _connect(endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float) -> socket.socket:
-    """Connect to one of the etcd member's addresses; each gets an equal share of the remaining time."""
+def connect_socket(
+    endpoint: EtcdEndpoint, tls: TlsFiles | None, until_s: float, options: Sequence[tuple[int, int, int]] = ()
+) -> socket.socket:
+    """Connect to one of the etcd member's addresses; each gets an equal share of the remaining time.
+
+    ``options`` are arguments of ``setsockopt``. Raises OSError.
+    """
     problem: OSError = OSError("no address")
     addresses = endpoint.addresses(until_s)
     for number, (family, kind, protocol, _, address) in enumerate(addresses):
         sock = socket.socket(family, kind, protocol)
         try:
             sock.settimeout(max((until_s - now_s()) / (len(addresses) - number), 0.001))
+            for option in options:
+                sock.setsockopt(*option)
             sock.connect(address)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls:

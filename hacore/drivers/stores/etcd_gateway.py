@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from hacore.drivers.stores import StoreError
 from hacore.drivers.stores.etcd_connection import (
@@ -59,13 +59,6 @@ _ADVICE = {
     "`etcdctl role grant-permission ROLE --prefix=true readwrite PREFIX`",
 }
 """How an operator can fix an error, by a part of etcd's message."""
-
-
-class Page(NamedTuple):
-    """A page of an etcd member, and when its certificate expires, in seconds since 1970; None without TLS."""
-
-    text: str
-    certificate_expiry_s: float | None
 
 
 class Gateway:
@@ -138,14 +131,14 @@ class Gateway:
                 return answer
         raise problem
 
-    def fetch(self, endpoint: EtcdEndpoint, path: str) -> Page:
+    def fetch(self, endpoint: EtcdEndpoint, path: str) -> str:
         """Return a page of one endpoint that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
         with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
             response = connection.get(path, until_s)
             if response.status != http.client.OK:
                 raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
-            return Page(response.read().decode(), connection.certificate_expiry_s())
+            return response.read().decode()
 
     @contextmanager
     def stream(

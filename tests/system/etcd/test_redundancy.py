@@ -73,13 +73,13 @@ def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdC
         cluster.net.drop_large_answers(number)
     warnings = list_warnings(tmp_path)
     for member in ("m1", "m2"):
-        text = warnings["etcd_member_down", member]
+        text = warnings["etcd_packets_lost", member]
         assert ("from this machine" in text, "MTU" in text, "quorum" in text) == (True, True, False)
     assert ["MTU" in finding.fix for finding in check_endpoints(tmp_path)] == [True, True]
 
     assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000}").exit_code == 0
     cluster.net.drop_large_answers(0)
-    assert "MTU" in next(check_store(tmp_path, "m0")).fix
+    assert [finding.code for finding in check_store(tmp_path, "m0")] == ["store_unavailable", "etcd_packets_lost"]
     add = f"add proc:second --node m0 --command {'x' * 2000}"
     failed = run(tmp_path, add)
     assert failed.exit_code == 1

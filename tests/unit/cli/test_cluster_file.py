@@ -367,6 +367,15 @@ def test_store_is_assumed_only_if_the_file_does_not_name_it(cluster: FakeCluster
     assert "assumed" not in cluster.run_ok("plan", "failures", write(text))
 
 
+def test_two_nodes_with_fence_devices_count_as_a_pair(cluster: FakeCluster, write: Write) -> None:
+    first, second = (f'[[fence_devices.{node}]]\nagent = "fence_ipmilan"\nparameters = {{}}\n' for node in "ab")
+    half = 'nodes = ["a", "b"]\n' + WEB + first
+    assert "assumed: the nodes are a pair" in cluster.run_ok("plan", "failures", write(half + second))
+    assert "without a and b," in cluster.run("plan", "failures", write(half + second), "--nodes", "2").stdout
+    for text in (half, 'store_members = ["a", "b"]\n' + half + second):
+        assert "without b, the store has no majority" in cluster.run("plan", "failures", write(text)).stdout
+
+
 def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
     groups = "".join(f'[services."group:{name}"]\nconfig.members = ["unit:nfs-server"]\n' for name in "ab")
     refusal = cluster.run_refused("apply", write(groups))

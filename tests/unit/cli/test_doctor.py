@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import SimpleNamespace
 from typing import NoReturn
 
@@ -21,6 +22,7 @@ from hacore.drivers.stores.etcd_admin import EtcdMemberSpace, SpaceReport
 from hacore.drivers.stores.pmxcfs import PmxcfsStore
 from hacore.drivers.stores.pmxcfs_worker import ProcessGroup
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.evidence.observations import EtcdHealth
 from hacore.explain.findings import FindingCode
 from hacore.manager.node_lifecycle import Registration
 from hacore.operations.service import Service
@@ -28,6 +30,7 @@ from hacore.protocol.requests import Snapshot, Unavailable
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.healthy_host import HealthyHost, findings_at
+from tests.unit.explain.test_conditions import ETCD_EXAMPLES, make_etcd
 
 
 def test_healthy_machine_passes(host: HealthyHost) -> None:
@@ -261,7 +264,7 @@ def fill_etcd(host: HealthyHost) -> None:
     host.patch.setattr(SqliteStore, "read_space", lambda _: space, raising=False)
 
 
-def use_old_etcd(host: HealthyHost) -> None:
+def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     """Let two etcd members have the documents: one has a version with known bugs, and one does not answer."""
 
     def read(_: etcd.EtcdStore, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
@@ -273,8 +276,20 @@ def use_old_etcd(host: HealthyHost) -> None:
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.patch.setattr(etcd.EtcdStore, "version", lambda _: "3.5.5")
     host.patch.setattr(etcd.EtcdStore, "read_space", raise_on_call(StoreError("no answer")))
-    host.patch.setattr(store_checks, "read_health", lambda _: None)
+    host.patch.setattr(etcd.EtcdStore, "read_health", lambda _: health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
+
+
+def make_pair(host: HealthyHost, takeover: str = "inactive") -> None:
+    host.write(INSECURE_ETCD.format(accepted="", login="pair = true"))
+    host.program_outputs.update(takeover=takeover)
+
+
+def test_pair_without_a_store_is_referred_to_its_takeover(host: HealthyHost) -> None:
+    make_pair(host, "active")
+    result = host.run_doctor("--json")
+    assert findings_at(result, "warn") == {"node_stopped", "etcd_member_down", "etcd_no_majority"}
+    assert "systemctl status hacore-takeover" in result.stdout
 
 
 def ping_node2_in_vain(host: HealthyHost) -> None:
@@ -307,6 +322,7 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "fail",
         lambda host: host.patch.setattr(machine_checks, "lock_holder_pid", raise_on_call(PermissionError(13, "no"))),
     ),
+    "authority_single_copy": ("warn", lambda host: host.cluster.put("authority/node1", True)),
     "autostart_found": (
         "warn",
         lambda host: host.patch.setattr(doctor, "check_machine", lambda: SimpleNamespace(found=["a guest starts"])),
@@ -321,6 +337,7 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "disk_low": ("warn", lambda host: host.patch.setattr(machine_checks, "MIN_FREE_MIB", 2**60)),
     "document_invalid": ("fail", lambda host: host.cluster.put("rules", {"rule": 1})),
     "document_large": ("warn", use_old_etcd),
+    **{code.value: ("warn", partial(use_old_etcd, health=health)) for code, health in ETCD_EXAMPLES.items()},
     "etcd_member_down": ("warn", use_old_etcd),
     "etcd_unsafe_version": ("fail", use_old_etcd),
     "isolation_resets": ("warn", veto_declaration),
@@ -349,6 +366,7 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "fail",
         lambda host: host.patch.setattr(doctor, "_measure_write_s", raise_on_call(StoreError("no answer"))),
     ),
+    "takeover_inactive": ("warn", make_pair),
     "unit_no_systemd": ("warn", lambda host: host.patch.setattr(machine_checks, "SYSTEMD_DIR", host.path / "none")),
 }
 """By code: its level, and a change that causes it, possibly among other findings."""

@@ -477,7 +477,10 @@ def test_services_are_unknown_without_the_store(cluster: FakeCluster, monkeypatc
 
 @pytest.mark.parametrize(
     ("problems", "effect"),
-    [(("", "", "timed out"), "if it is down, the quorum needs all of m0, m1"), (("", "timed out", "timed out"), "MTU")],
+    [
+        (("", "", "timed out"), "if it is down, the quorum needs all of m0, m1"),
+        (("", "timed out", "timed out"), "journalctl -u etcd"),
+    ],
 )
 def test_etcd_member_that_does_not_answer_may_be_working(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, problems: tuple[str, ...], effect: str

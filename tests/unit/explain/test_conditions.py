@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +15,8 @@ from hacore.api.goals import request_progress
 from hacore.api.status_reader import build_status
 from hacore.config.store_backends import CorosyncError, SqliteBackend
 from hacore.documents.checks import UNMONITORED
-from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, STATIC_STATS, STATUS
-from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.explain.cluster_history import ClusterHistory
 from hacore.explain.cluster_view import ClusterView, list_state_samples
 from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
@@ -104,10 +104,17 @@ def make_rule(kind: str, **fields: object) -> dict[str, Any]:
     return {RULES: {"rule": {"type": kind, "resources": [WEB], **fields}}}
 
 
-def make_etcd(problem: str = "", expiry_s: float = 2e9) -> EtcdHealth:
-    return EtcdHealth([EtcdMemberHealth("node1", "https://10.0.0.1:2379", problem)], {"node1": expiry_s})
+def make_etcd(problem: str = "", expiry_s: float = 2e9, **observed: Any) -> EtcdHealth:
+    return EtcdHealth([EtcdMemberHealth("node1", "https://10.0.0.1:2379", problem, **observed)], {"node1": expiry_s})
 
 
+ETCD_EXAMPLES = {
+    WarningCode.ETCD_PACKETS_LOST: make_etcd("timed out", contact=EtcdContact.STALLED, answers_in_small_packets=True),
+    WarningCode.ETCD_CLOCK_DIFFERS: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_THERE),
+    WarningCode.ETCD_CERTIFICATE_REJECTED: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_HERE),
+    WarningCode.ETCD_NO_MAJORITY: replace(make_etcd("refused", contact=EtcdContact.REFUSED), is_listed_by_etcd=False),
+    WarningCode.ETCD_SINGLE_MEMBER: replace(make_etcd(), endpoint_count=3),
+}
 NODE1_LOST = {"node1": "unknown"}
 REPLICATED = {"replicas": {WEB: ["drbd:r0"]}}
 ONLY_ON_NODE1 = make_rule("node-affinity", nodes={"node1": 0}, strict=True)
@@ -132,6 +139,9 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.INVALID_DOCUMENT: Example(documents={RULES: {"rule": 1}}),
     WarningCode.DECISIONS_BLOCKED: Example(documents={RESOURCES: "damaged"}),
     WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd(problem="no answer")}),
+    **{code: Example(view={"etcd": health}) for code, health in ETCD_EXAMPLES.items()},
+    WarningCode.AUTHORITY_SINGLE_COPY: Example(documents={"authority/node1": True, "authority/node2": False}),
+    WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example(documents={PAIR_KEY: True}),
     WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),
     WarningCode.RULE_INFEASIBLE: Example(documents=make_rule("resource-affinity", affinity="positive")),
     WarningCode.MACHINE_REFUSED: Example(documents=REFUSED_MACHINE),

@@ -1,0 +1,110 @@
+"""`status` and `doctor` tell a dead member, lost large packets and a wrong clock apart, with real members."""
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.api.doctor import check_store
+from hacore.config.machine import open_store
+from hacore.drivers.stores import etcd_admin
+from tests.support.etcd.cluster import EtcdCluster, wait_for
+from tests.support.etcd.member import needs_etcd, one_member
+from tests.support.etcd.network import needs_namespaces
+from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
+from tests.system.etcd.test_redundancy import list_warnings, run
+
+pytestmark = needs_etcd
+
+DOWN, NO_MAJORITY = "etcd_member_down", ("etcd_no_majority", "")
+
+
+@pytest.fixture
+def directory(cluster: EtcdCluster, tmp_path: Path) -> Path:
+    write_store_config(tmp_path, cluster.urls, f'prefix = "/{tmp_path.name}/"')
+    assert run(tmp_path, "create --node m0").exit_code == 0
+    return tmp_path
+
+
+def expect(directory: Path, *keys: tuple[str, str]) -> str:
+    """Wait until `status` has exactly these warnings, and `doctor` their codes. Return the texts."""
+    seen: list[dict[tuple[str, str], str]] = []
+
+    def is_shown() -> bool:
+        seen.append(list_warnings(directory))
+        return seen[-1].keys() == {*keys}
+
+    try:
+        wait_for("the warnings", is_shown)
+    except AssertionError as problem:
+        problem.add_note(str(seen[-1]))
+        raise
+    codes = {code for code, _ in keys}
+    wait_for("the findings", lambda: {it.code for it in check_store(directory, "m0") if it.subject == "etcd"} == codes)
+    return "\n".join(seen[-1].values())
+
+
+@needs_namespaces
+def test_dead_members_lead_to_replace_and_then_to_recover(cluster: EtcdCluster, directory: Path) -> None:
+    cluster.members[2].kill()
+    text = expect(directory, (DOWN, "m2"))
+    assert ("`hacore join --replace`" in text, "hacore recover" in text) == (True, False)
+
+    cluster.net.unplug(1)
+    text = expect(directory, NO_MAJORITY, *((DOWN, url) for url in cluster.urls))
+    assert ("hacore recover" in text, "--replace" in text, "MTU" in text) == (True, False, False)
+
+
+@needs_namespaces
+def test_member_that_starts_without_a_quorum_has_no_mtu_problem(cluster: EtcdCluster, directory: Path) -> None:
+    for member in cluster.members:
+        member.kill()
+    cluster.members[0].start()
+    wait_for("its port", lambda: "refused" not in list_warnings(directory)[DOWN, cluster.urls[0]])
+    assert "MTU" not in expect(directory, NO_MAJORITY, *((DOWN, url) for url in cluster.urls))
+
+
+@needs_namespaces
+def test_stopped_processes_are_no_lost_majority(cluster: EtcdCluster, directory: Path) -> None:
+    for member in cluster.members[1:]:
+        member.pause()
+    text = expect(directory, *((DOWN, url) for url in cluster.urls))
+    assert ("accepts connections" in text, "MTU" in text, "hacore recover" in text) == (True, False, False)
+
+
+@needs_namespaces
+def test_lost_large_packets_explain_an_outage(cluster: EtcdCluster, directory: Path) -> None:
+    with closing(open_store(directory, 5)) as store:
+        store.transact({}, {"large": "x" * 5000})
+    for number in range(3):
+        cluster.net.drop_large_answers(number)
+    text = expect(directory, *(("etcd_packets_lost", url) for url in cluster.urls))
+    assert ("MTU" in text, "--replace" in text, "hacore recover" in text) == (True, False, False)
+
+
+@needs_namespaces
+def test_other_time_is_reported_while_the_store_answers(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(etcd_admin, "time_of_day_s", lambda: time.time() + 3 * 3600)
+    assert "3 h behind" in expect(directory, *(("etcd_clock_differs", f"m{number}") for number in range(3)))
+
+
+def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Namespaces share the time of day. So the certificate is from the future, as a late clock sees it."""
+    write_certificates(tmp_path, member=30)
+    options = [f"--cert-file={tmp_path}/member.pem", f"--key-file={tmp_path}/member.key"]
+    with one_member(tmp_path, options=options, scheme="https") as member:
+        write_store_config(tmp_path, [member.url], TLS_FILES)
+        assert "not yet valid" in expect(tmp_path, ("etcd_certificate_rejected", member.url))
+        monkeypatch.setattr(etcd_admin, "time_of_day_s", lambda: time.time() - 30 * 86400)
+        text = expect(tmp_path, ("etcd_clock_differs", member.url))
+    assert ("30 days ahead" in text, "renew" in text, "hacore recover" in text) == (True, False, False)
+
+
+def test_member_that_rejects_the_date_of_the_client_is_not_called_down(tmp_path: Path) -> None:
+    write_certificates(tmp_path, client=30)
+    files = {"cert": "member.pem", "key": "member.key", "trusted-ca": "ca.pem"}
+    options = ["--client-cert-auth", *(f"--{kind}-file={tmp_path / name}" for kind, name in files.items())]
+    with one_member(tmp_path, options=options, scheme="https") as member:
+        write_store_config(tmp_path, [member.url], TLS_FILES)
+        assert "timedatectl" in expect(tmp_path, ("etcd_certificate_rejected", member.url))

@@ -1,0 +1,126 @@
+"""The command that is advised for each state of etcd, also for a pair."""
+
+import json
+from dataclasses import replace
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from hacore.api import status_reader
+from hacore.api.cluster import Planner
+from hacore.api.node_queries import PeerStatus
+from hacore.config.credentials import create_credentials
+from hacore.config.store_backends import EtcdBackend, SqliteBackend
+from hacore.daemons.assignments import NodeDuties
+from hacore.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
+from hacore.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.explain.conditions import WarningCode, find_conditions, find_etcd_conditions
+from hacore.protocol.locks import agent_lock_key
+from hacore.reports.collectors import AuthorityCollector
+from tests.support.etcd.stand_in import write_store_config
+from tests.unit.cli.conftest import cluster
+from tests.unit.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.explain.test_conditions import Example
+
+__all__ = ["cluster"]
+
+MEMBERS_BY_STATE = {
+    **{contact.value: EtcdMemberHealth("", "", "it fails", contact) for contact in EtcdContact},
+    "has_leader": EtcdMemberHealth("", "", "", EtcdContact.HAS_LEADER),
+    "mtu": EtcdMemberHealth("", "", "timed out", EtcdContact.STALLED, answers_in_small_packets=True),
+}
+COMMANDS = ("hacore recover", "hacore restore", "join --replace", "root@ANY-NODE --replace", "MTU", "timedatectl")
+PAIR = {PAIR_KEY: True, MEMBERS: NODES[:2]}
+FENCED_PAIR = {**PAIR, SETTINGS: {"fencing": {node: [[{"agent": "fence_x", "parameters": {}}]] for node in NODES[:2]}}}
+
+
+def observe(*states: str) -> EtcdHealth:
+    members = [replace(MEMBERS_BY_STATE[state], name=node) for node, state in zip(NODES, states, strict=False)]
+    return EtcdHealth(members, {}, is_listed_by_etcd=False)
+
+
+def list_advice(health: EtcdHealth) -> list[str]:
+    text = " ".join(condition.text for condition in find_etcd_conditions(health, is_pair=False))
+    return [command for command in COMMANDS if command in text]
+
+
+@pytest.mark.parametrize(
+    ("states", "advice"),
+    [
+        ("has_leader has_leader refused", ["join --replace"]),
+        ("has_leader has_leader no_connection", ["root@ANY-NODE --replace"]),
+        ("has_leader has_leader stalled", []),
+        ("has_leader has_leader date_rejected_there", ["timedatectl"]),
+        ("no_leader mtu mtu", ["MTU"]),
+        ("no_leader stalled no_connection", []),
+        ("no_leader no_connection no_connection", ["hacore recover", "hacore restore"]),
+        ("stalled no_connection", ["hacore recover", "hacore restore"]),
+        ("refused refused refused", ["hacore recover", "hacore restore"]),
+    ],
+)
+def test_advice(states: str, advice: list[str]) -> None:
+    assert list_advice(observe(*states.split())) == advice
+
+
+def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
+    for states in product(MEMBERS_BY_STATE, repeat=3):
+        health = observe(*states)
+        if "hacore recover" in list_advice(health):
+            present = [state for state in states if state not in {"no_connection", "refused", "never_started"}]
+            assert present in ([], ["no_leader"], ["stalled"])
+            assert "hacore recover" not in list_advice(replace(health, is_listed_by_etcd=True))
+            assert "hacore recover" not in list_advice(replace(health, is_own_certificate_valid=False))
+
+
+@pytest.mark.parametrize("is_pair", [False, True])
+def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, is_pair: bool) -> None:
+    write_store_config(cluster.directory, ["http://127.0.0.1:9"], f"pair = {json.dumps(is_pair)}")
+    result = cluster.run("status", "--json")
+    codes = [warning["code"] for warning in json.loads(result.stdout)["warning_details"]]
+    assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
+    monkeypatch.setattr("hacore.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
+    text = cluster.run("status").stdout
+    assert "off, and only then run `hacore recover`" in text
+    assert ("takes over by itself" in text, "kills its services" in text) == (is_pair, not is_pair)
+    assert "`hacore doctor`" in cluster.run("export").stderr
+
+
+@pytest.mark.parametrize(
+    ("example", "voters", "cause"),
+    [
+        (Example(documents=FENCED_PAIR), 2, ""),
+        (Example(documents=FENCED_PAIR), 1, "no voting member"),
+        (Example(documents=PAIR), 2, "fence device"),
+        (Example(documents=FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "disarmed"),
+    ],
+)
+def test_plan_counts_on_a_takeover_only_if_one_is_possible(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, example: Example, voters: int, cause: str
+) -> None:
+    monkeypatch.setattr(status_reader, "read_health", lambda _: observe(*["has_leader"] * voters))
+    lock = {agent_lock_key("node1"): {"owner": "node1", "token": 1, "peers": ["node1"]}}
+    view = replace(example, documents={**example.documents, **lock}).build_view()
+    plan = Planner(view.snapshot, cluster.store).node_down("node1")
+    assert cause in "".join(plan.warnings)
+    assert (plan.is_possible, plan.nodes["proc:web"]) == ((False, "node1") if cause else (True, "node2"))
+
+
+def test_node_of_a_pair_needs_no_other_node_for_its_lease() -> None:
+    view = Example(documents=FENCED_PAIR, view={"extenders": {"node1": ["node1"]}}).build_view()
+    assert [condition.code for condition in find_conditions(view)] == [WarningCode.LEASE_EXTENDED]
+
+
+@pytest.mark.parametrize(("holders", "warned"), [("", []), ("node1 node2", []), ("node2 removed", ["node2"])])
+def test_copies_of_the_authority_count_on_members(holders: str, warned: list[str]) -> None:
+    reports = {f"authority/{node}": node in holders for node in (*NODES, "removed")}
+    assert [condition.subject for condition in find_conditions(Example(documents=reports).build_view())] == warned
+
+
+def test_node_reports_its_copy_of_the_authority(tmp_path: Path) -> None:
+    duties = NodeDuties.of_started("node1", ())
+    assert not AuthorityCollector(tmp_path, SqliteBackend()).is_needed(duties, None)
+    collector = AuthorityCollector(tmp_path, EtcdBackend(("https://10.0.0.1:2379",), ca="ca.pem"))
+    assert (collector.is_needed(duties, None), collector.collect(duties)) == (True, False)
+    create_credentials(tmp_path, {"node1": ["10.0.0.1"]})
+    assert collector.collect(duties)
