@@ -161,7 +161,7 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
 
 
 def _keep_changed_settings(settings: str) -> str:
-    """Return the new file. A member that joins again gets only new names and URLs, and so keeps an operator's changes."""
+    """Return the new file. A member that joins again gets only new URLs, and so keeps an operator's changes."""
     if not is_etcd_configured():
         return HEADING + settings
     kept = [line for line in _read_settings().splitlines() if not line.startswith(IDENTITY_PREFIXES)]
@@ -294,7 +294,9 @@ def put_data_aside(*, is_outdated: bool = False) -> Path:
     else:
         numbered = (DATA_DIRECTORY.with_suffix(f".old{number}") for number in count(1))
         aside = next(path for path in numbered if not path.exists())
-    return DATA_DIRECTORY.rename(aside)
+    DATA_DIRECTORY.rename(aside)
+    sync_directory(aside.parent)
+    return aside
 
 
 # ----------------------------------------------------------------------------- the actions of the takeover table

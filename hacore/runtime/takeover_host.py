@@ -40,12 +40,13 @@ from hacore.protocol.requests import Clock, Committed, Handlers, RowFired, Snaps
 from hacore.protocol.table import Action
 from hacore.protocol.tables import takeover_table as protocol
 from hacore.runtime import etcd_member
-from hacore.runtime.crm_host import MONITOR_TIMEOUT_S, DeviceMonitor
+from hacore.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
 from hacore.runtime.lease_messages import PeerDirectory, ping_peers
 
 ROUND_S = 1.0
 CALL_TIMEOUT_S = 1.0
 POWER_OFF_TIMEOUT_S = 60.0
+RETURN_INTERVAL_S = 10.0
 BY_HAND = "if the other machine is off, run `hacore recover`"
 MESSAGES = {
     "takeover.watching.current": "the store works",
@@ -146,18 +147,27 @@ class TakeoverHost:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
         if self._read_documents():
             return PairObservation(member_confirms=True, noted=noted)
+        peer_answers = noted is not None and self._is_answering(noted.peer)
+        if (noted is None or peer_answers) and self._is_excluded():
+            etcd_member.CURRENT_FILE.unlink(missing_ok=True)  # it exists only after a wrong confirmation
+            return PairObservation(is_excluded=True)
         if noted is None:
-            peer = _find_peer_address(self._directory)
-            is_excluded = etcd_member.has_quorum(self._directory, peer) and etcd_member.is_only_voter(peer)
-            return PairObservation(is_excluded=is_excluded)
+            return PairObservation()
         self._monitor_devices(noted)
-        pongs = ping_peers(PeerDirectory.load(state_path(self._directory, self._node)), self._node)
         return PairObservation(
             member_runs=bool(etcd_member.ask_for_members(self._address)),
-            peer_answers=noted.peer in pongs and bool(pongs[noted.peer].addresses),
+            peer_answers=peer_answers,
             has_link=has_carrier(self._address),
             noted=noted,
         )
+
+    def _is_answering(self, peer: str) -> bool:
+        pongs = ping_peers(PeerDirectory.load(state_path(self._directory, self._node)), self._node)
+        return peer in pongs and bool(pongs[peer].addresses)
+
+    def _is_excluded(self) -> bool:
+        address = _find_peer_address(self._directory)
+        return etcd_member.has_quorum(self._directory, address) and etcd_member.is_only_voter(address)
 
     def _read_documents(self) -> bool:
         """Return whether this machine's member has confirmed a read."""
@@ -172,7 +182,8 @@ class TakeoverHost:
         if devices != [monitor.device for monitor in self._monitors]:
             self._monitors = [DeviceMonitor(settings.peer, device) for device in devices]
         for monitor in self._monitors:
-            monitor.query_if_due()
+            # A later "off" counts only after an "on", so a peer that returns must be noticed soon.
+            monitor.query_if_due(MONITOR_INTERVAL_S if monitor.is_recently_on() else RETURN_INTERVAL_S)
 
     def _query_power(self, _: QueryPeerPower) -> frozenset[str]:
         def query(device: FenceDevice) -> str:

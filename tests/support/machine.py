@@ -75,19 +75,18 @@ class Machine:
         self._boot_script = (
             "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + boot_script
         )
-        self._systemd = self._start()
+        self._start("multi-user.target")
 
-    def boot(self) -> None:
-        """Power the machine on again after a reset."""
+    def boot(self, target: str = "multi-user.target") -> None:
+        """Power the machine on again, and wait for the target. The default one waits for a quorum of etcd."""
         self._systemd.close()
         wait_until(lambda: self.watchdog.state() == "inactive")
-        self._systemd = self._start()
+        self._start(target)
 
-    def _start(self) -> SystemdMachine:
-        systemd = SystemdMachine(self._boot_script, "multi-user.target", self._command_prefix)
-        self.watchdog.set_victim(systemd.unshare_process.pid)
-        systemd.wait_until_up()
-        return systemd
+    def _start(self, target: str) -> None:
+        self._systemd = SystemdMachine(self._boot_script, target, self._command_prefix)
+        self.watchdog.set_victim(self._systemd.unshare_process.pid)
+        self._systemd.wait_until_up()
 
     def power_off(self) -> None:
         """Cut the power."""

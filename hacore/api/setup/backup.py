@@ -22,6 +22,7 @@ from hacore.api.setup.recover import refuse_answers
 from hacore.api.status_reader import read_health
 from hacore.api.store_access import connect_store, read_unchecked
 from hacore.config.credentials import has_authority
+from hacore.config.directory import read_settings
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.daemons.takeover import distrust_replicas
@@ -41,7 +42,7 @@ from hacore.explain.history_store import record_command
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.protocol.requests import Committed, Snapshot
-from hacore.runtime.etcd_member import find_host
+from hacore.runtime.etcd_member import ask_for_members, find_host, has_etcd_data, read_own_address
 from hacore.runtime.lease_messages import PeerDirectory
 
 MAGIC, FORMAT = b"hacore-backup", b"1"
@@ -150,13 +151,16 @@ def restore_backup(
     if unknown := sorted(addresses.keys() - {*backup.nodes}):
         raise NotFoundError(f"the backup has no node {unknown[0]}; its nodes: {', '.join(backup.nodes)}")
     origin = f"restore {backup.made_at.isoformat()}"
-    if read_origin(directory) != origin:
-        if has_authority(directory) or (directory / CONFIG_NAME).exists():
-            raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
-        refuse_answers(backup.addresses.values(), backup.peers)
+    is_repeated = read_origin(directory) == origin
+    if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
+        raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
+    joined = ask_for_members(read_own_address()) if is_repeated and has_etcd_data() else []
+    refuse_answers({*backup.addresses.values()} - {find_host(member.peer_url) for member in joined}, backup.peers)
     planned = {name: address for name, address in {**backup.addresses, **addresses}.items() if name in backup.nodes}
     voters = start_first_member(directory, planned, backup.common, origin, report)
     write_documents(directory, backup)
+    if read_settings(directory).fencing:
+        report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
     return start_node(directory, voters, report)
 
 

@@ -30,6 +30,7 @@ from hacore.runtime.etcd_member import (
     DATA_DIRECTORY,
     PEER_PORT,
     add_member,
+    ask_for_members,
     check_etcd_unused,
     find_host,
     find_member,
@@ -93,7 +94,7 @@ def join_cluster(
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
         with lock_member():
-            if replaces and DATA_DIRECTORY.exists() and not has_quorum(directory, address):
+            if replaces and DATA_DIRECTORY.exists() and not _is_working(directory, address):
                 _discard_member(admin, address, report)
             add_member(admin, invitation.name, address)
     names = [
@@ -174,6 +175,12 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
             report(f"checking that the old {node} writes no heartbeats")
             cluster.replace_member(node)
         refuse_failures(check_registration(directory, node, read(cluster.store)))
+
+
+def _is_working(directory: Path, address: str) -> bool:
+    """Whether this machine's etcd member confirms calls, or runs as the learner of an interrupted join."""
+    own = find_member(ask_for_members(address), address)
+    return own is not None and (own.is_learner or has_quorum(directory, address))
 
 
 def _discard_member(admin: EtcdAdmin, address: str, report: Report) -> None:

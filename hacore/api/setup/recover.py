@@ -16,6 +16,7 @@ from hacore.api.setup import START_TIMEOUT_S, Report, Setup, check_system, start
 from hacore.config.directory import POLL_INTERVAL_S
 from hacore.config.machine import load_config, state_path
 from hacore.drivers.services.execution import wait_until
+from hacore.drivers.stores.etcd_admin import EtcdMember
 from hacore.errors import OperationFailedError, RefusedError
 from hacore.linux.peer_socket import find_addresses
 from hacore.linux.systemd_units import control_unit
@@ -39,6 +40,8 @@ def recover_store(directory: Path, report: Report = lambda _: None) -> Setup:
     with etcd_member.lock_member():
         if not etcd_member.DECISION_FILE.exists():
             _decide(directory, address, report)
+        elif etcd_member.may_be_old():  # the others may have returned since the interruption
+            _refuse_others(directory, [])
         host = TakeoverHost(directory, report)
 
         def advance() -> bool:
@@ -63,17 +66,26 @@ def _decide(directory: Path, address: str, report: Report) -> None:
     members = etcd_member.ask_for_members(address)
     if not (own := etcd_member.find_member(members, address)) or own.is_learner:
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")
-    node = load_config(directory).node
-    urls = [*etcd_member.load_backend(directory).endpoints, *(member.peer_url for member in members)]
-    peers = PeerDirectory.load(state_path(directory, node))
-    refuse_answers(map(etcd_member.find_host, urls), peers, node)
-
+    _refuse_others(directory, members)
     if may_be_old := read_note() is None:
         report("stopping hacore and its services on this machine, because its data may be old")
         control_unit("stop", "hacore")
     etcd_member.install_unit_settings()  # version 0.1.0 wrote fewer
     etcd_member.hold_member()
+    try:  # a machine that has booted meanwhile may have reached the store
+        _refuse_others(directory, members)
+    except RefusedError:
+        etcd_member.release_member()
+        if load_config(directory).node:
+            control_unit("start", "hacore", "--no-block")
+        raise
     etcd_member.record_decision(may_be_old=may_be_old)
+
+
+def _refuse_others(directory: Path, members: list[EtcdMember]) -> None:
+    node = load_config(directory).node
+    urls = [*etcd_member.load_backend(directory).endpoints, *(member.peer_url for member in members)]
+    refuse_answers(map(etcd_member.find_host, urls), PeerDirectory.load(state_path(directory, node)), node)
 
 
 def refuse_answers(etcd_addresses: Iterable[str], peers: PeerDirectory, own_node: str = "") -> None:

@@ -73,7 +73,7 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", restore)
     cluster.run_ok("beta", f"{INSTALL}\n{join}\ngrep localhost /etc/hacore/notify.urls")
 
-    cluster.machines["gamma"].boot()
+    cluster.machines["gamma"].boot("basic.target")
     assert "belongs to another cluster" in cluster.run("gamma", join).stderr
     assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
     cluster.run_ok("gamma", read_blocks(HOWTO / "backup.md", "An old machine")[0])

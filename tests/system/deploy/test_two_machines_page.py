@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import median
+from unittest.mock import patch
 
 import pytest
 
@@ -81,13 +82,23 @@ class Site:
         self.repair()
         assert self.list_starts(PEERS[lost]) == own_starts
 
+    @contextmanager
+    def expect_restarts(self) -> Iterator[None]:
+        before = {name: self.list_starts(name) for name in PEERS}
+        yield
+        wait_for("both services", lambda: all(self.list_starts(name) != before[name] for name in PEERS), MAX_WAIT_S)
+        self.repair()
+
+    def switch_on(self) -> None:
+        self.cluster.net.heal()
+        for machine in self.cluster.machines.values():
+            if not machine.is_on():
+                machine.boot("basic.target")
+
     def repair(self) -> None:
         """Plug in and switch on everything, wait for the rejoin, and move the services back."""
         cluster = self.cluster
-        cluster.net.heal()
-        for machine in cluster.machines.values():
-            if not machine.is_on():
-                machine.boot()
+        self.switch_on()
         for name in PEERS:
             if len(cluster.machines) == len(PEERS):
                 self.wait_for_message(name, "the store works")
@@ -135,9 +146,10 @@ class TestFaults:
             pair.cluster.net.isolate(0)
 
     def test_power_failure_of_both(self, pair: Site, round_number: int) -> None:
-        for name in PEERS:
-            pair.power_off(name)
-        pair.repair()
+        with pair.expect_restarts():
+            for name in PEERS:
+                pair.power_off(name)
+            pair.switch_on()
 
 
 def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> None:
@@ -155,15 +167,23 @@ def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> N
     cluster.run_ok("beta", "timeout 120 sh -c 'until [ -e /etc/etcd/takeover ]; do sleep 0.05; done'")
     pair.power_off("beta")
     cluster.net.heal()
-    cluster.machines["alpha"].boot()
+    cluster.machines["alpha"].boot("basic.target")
     time.sleep(20)  # longer than a current member would wait
     pair.wait_for_message("alpha", "may have newer data")
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
-    cluster.machines["beta"].boot()
-    wait_for(
-        "the failover", lambda: any(it.has_process("^sleep infinity") for it in cluster.machines.values()), MAX_WAIT_S
-    )
-    pair.repair()
+    with pair.expect_restarts():
+        cluster.machines["beta"].boot("basic.target")
+
+
+def test_orderly_reboot_is_not_cut_short(pair: Site) -> None:
+    """The emulated machine is down during its reboot, but its BMC must report on."""
+    switch, starts = pair.switches["beta"], pair.list_starts("alpha")
+    switch.commands.clear()
+    with patch.object(switch, "is_on", lambda: True):
+        pair.cluster.take_down("beta", "systemctl reboot")
+        time.sleep(20)  # longer than the wait for a machine that has failed
+        pair.repair()
+    assert (switch.commands, pair.list_starts("alpha")) == ([], starts)
 
 
 def test_orderly_poweroff(pair: Site) -> None:
