@@ -146,7 +146,7 @@ class NodeWatch:
         timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting)
         return NodeObservations(
             online=online,
-            departed=departed,
+            departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
             failing_checks=failing_checks,
             fresh_failures=timer.find_running(partial(start_pause_s, timing), online, now_s),
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from math import inf
 
 from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import lrm_of, status_summary_of
+from hacore.documents.schema import PAIR_KEY, lrm_of, status_summary_of
 from hacore.protocol.durations import Timing
 from hacore.protocol.locks import Lock, agent_lock_key, has_departed
 from hacore.protocol.requests import Job, Purpose, Snapshot
@@ -197,6 +197,8 @@ class Departure:
 
     def _is_needed_by(self, snapshot: Snapshot, node: str, elapsed_s: float) -> bool:
         """Whether the other node holds its lock, and is leaving too, or may still list this node as a peer."""
+        if snapshot[PAIR_KEY].value and elapsed_s < PEER_DELAY_S:
+            return True  # its takeover daemon must read the departure, or it would switch this node off during a reboot
         # The wait for a new list of peers is limited, because the other LRM may be unable to write one.
         lock = Lock.from_document(snapshot[agent_lock_key(node)])
         wait_s = self._timing.lock_ttl_s if self._node in lock.peers else PEER_DELAY_S

@@ -15,7 +15,7 @@ from hacore.documents.schema import COMMANDS, FenceDevice, commands_of, dump, me
 from hacore.documents.validation import DocumentFilter
 from hacore.manager import commands
 from hacore.protocol.durations import Timing
-from hacore.protocol.locks import DEPARTED, SWITCHED_OFF, agent_lock_key, has_departed, heartbeat_key
+from hacore.protocol.locks import DEPARTED, SWITCHED_OFF, agent_lock_key, expiry_key, has_departed, heartbeat_key
 from hacore.protocol.requests import JSON, Clock, Request, RequestGenerator, Snapshot, ask
 from hacore.protocol.table import Action, Fact, Table
 from hacore.protocol.tables import takeover_table as protocol
@@ -122,7 +122,17 @@ class Takeover(StateMachine):
         protocol.STEP_DONE: lambda run: run.is_step_done,
     }
 
-    @performs(*protocol.TAKEOVER.actions)
+    @performs(
+        protocol.NOTE_CURRENT,
+        protocol.HOLD_MEMBER,
+        protocol.RELEASE_MEMBER,
+        protocol.SWITCH_PEER_OFF,
+        protocol.RECORD_DECISION,
+        protocol.FORCE_MEMBER,
+        protocol.CONFIRM_OTHERS_OFF,
+        protocol.CLEAR_DECISION,
+        protocol.REJOIN_STORE,
+    )
     def _take_step(self, action: Action) -> RequestGenerator[None]:
         self.is_step_done = yield from ask(TakeoverStep(action))
 
@@ -132,7 +142,10 @@ def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     snapshot, writes = DocumentFilter().apply(unchecked), dict[str, JSON]()
     queue = commands_of(snapshot)
     for other in sorted({*members_of(snapshot)} - {node}):
-        queue = commands.append(queue, f"confirm-off {other} {snapshot[agent_lock_key(other)].revision}")
+        revision = snapshot[agent_lock_key(other)].revision
+        queue = commands.append(queue, f"confirm-off {other} {revision}")
+        # A master that restarts forgets the command. Without this report, a lock that lists only its owner would stay.
+        writes[expiry_key(other)] = {other: revision}
         writes[heartbeat_key(other)] = {DEPARTED: True, SWITCHED_OFF: True}
     return writes | {COMMANDS: dump(queue)}
 

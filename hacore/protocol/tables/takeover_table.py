@@ -33,7 +33,9 @@ a lost node's services are recovered only when it is verified to be off, or has 
 
 DECISION_RECORDED = Fact("DECISION_RECORDED", FactSource.DEVICE, "This machine's disk has the decision to take over.")
 MEMBER_HELD = Fact("MEMBER_HELD", FactSource.DEVICE, "This machine's etcd member is held down. A boot ends that.")
-MEMBER_CONFIRMS = Fact("MEMBER_CONFIRMS", FactSource.DEVICE, "This machine's etcd member has just confirmed a call.")
+MEMBER_CONFIRMS = Fact(
+    "MEMBER_CONFIRMS", FactSource.DEVICE, "This machine's etcd member has just confirmed a call, and its barrier."
+)
 MEMBER_EXCLUDED = Fact(
     "MEMBER_EXCLUDED",
     FactSource.DEVICE,

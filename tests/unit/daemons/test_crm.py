@@ -10,6 +10,7 @@ from hacore.documents.rules import CheckOfNode, NodeCheck
 from hacore.documents.schema import (
     COMMANDS,
     MEMBERS,
+    PAIR_KEY,
     RESOURCES,
     RULES,
     SETTINGS,
@@ -27,7 +28,7 @@ from hacore.documents.service_facts import collect_facts
 from hacore.manager.round import Decision
 from hacore.manager.round_state import Event, NodeObservations
 from hacore.protocol import requests
-from hacore.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, Lock, heartbeat_key
+from hacore.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
 from hacore.protocol.requests import LeaseMessage, PowerOff, PowerOutcome, Read, Transact
 from hacore.protocol.tables import GRANTED, HEARTBEAT, QUORATE
 from hacore.protocol.tables import crm_table as table
@@ -124,6 +125,24 @@ def test_new_member_is_online_from_its_second_heartbeat_until_its_departure(crm:
     crm.put(heartbeat_key("n4"), {DEPARTED: True})
     assert crm.observe(103).online == {*NODES}
     assert crm.observe(103).departed == {"n4"}
+
+
+def test_node_that_a_takeover_has_switched_off_is_lost_until_its_next_heartbeat(crm: CrmBench) -> None:
+    crm.put(heartbeat_key("n2"), {DEPARTED: True, SWITCHED_OFF: True})
+    crm.put(heartbeat_key("n3"), {DEPARTED: True})
+    seen = crm.observe(101)
+    assert [*map(sorted, (seen.online, seen.lost, seen.departed))] == [["n1"], ["n2"], ["n3"]]
+    assert "n2" not in seen.expired | seen.powered_off
+    assert not crm.observe(102, "n2").lost
+
+
+@pytest.mark.parametrize("is_pair", [False, True])
+def test_departing_crm_of_a_pair_also_stays_for_a_peer_without_a_lock(crm: CrmBench, is_pair: bool) -> None:
+    crm.put(PAIR_KEY, is_pair)
+    crm.put(LOCK, Lock())
+    crm.daemon.signals = frozenset({"shutdown"})
+    crm.perform(HEARTBEAT)
+    assert [crm.finds(table.DEPARTURE_PENDING, at_s) for at_s in (100, 102.9, 103)] == [is_pair, is_pair, False]
 
 
 def test_outage_of_the_store_is_not_the_silence_of_a_node(crm: CrmBench) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from hacore.daemons.assignments import NodeDuties
 from hacore.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
-from hacore.documents.schema import MEMBERS, STATUS, Status
+from hacore.documents.schema import MEMBERS, PAIR_KEY, STATUS, Status
 from hacore.protocol.locks import DEPARTED, Lock, heartbeat_key
 from hacore.protocol.requests import (
     ABSENT,
@@ -63,6 +63,13 @@ def test_each_majority_has_a_listed_node_unless_there_is_a_grace_period(
     peers = Peers(members, departed)
     assert {peers.select(now_s, online) for now_s in (105, 110, 115)} == {listed}
     assert peers.selection.grace_s == (TIMING.reboot_s if has_grace else 0)
+
+
+def test_node_of_a_pair_lists_only_itself_without_a_grace_period() -> None:
+    peers = Peers("abc", departed="bc")
+    peers.put(MEMBERS, [*"ab"])
+    peers.put(PAIR_KEY, {"nodes": [*"ab"]})
+    assert (peers.select(105, "b"), peers.selection.grace_s) == ("a", 0)
 
 
 def test_removed_node_is_listed_while_it_runs() -> None:

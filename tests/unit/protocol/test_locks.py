@@ -12,6 +12,7 @@ from hacore.protocol.locks import (
     agent_lock_key,
     has_departed,
     heartbeat_key,
+    is_switched_off,
 )
 from hacore.protocol.requests import ABSENT, Document, Snapshot
 
@@ -232,3 +233,9 @@ def test_absent_document_does_not_hide_the_renewal_of_another() -> None:
     for revision in range(3):
         tracker.observe(snapshot(revision), ["absent", KEY], 100 + revision)
     assert tracker.unchanged_s(KEY, 102) == tracker_after((0, 1), (0, 2), (1, 3)).unchanged_s(KEY, 3) == 0
+
+
+def test_only_the_mark_of_a_takeover_counts_as_switched_off() -> None:
+    heartbeats = {"a": {"switched_off": True}, "b": {"switched_off": 1}, "c": {"departed": True}, "d": "damaged"}
+    snapshot = Snapshot({heartbeat_key(node): Document(value, 1) for node, value in heartbeats.items()}, 1)
+    assert [node for node in "abcde" if is_switched_off(snapshot, node)] == ["a"]
