@@ -74,6 +74,7 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
     "--minutes", type=click.FloatRange(0), default=1.0, show_default=True, help="Simulated minutes per cluster."
 )
 @click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
+@click.option("--pair", is_flag=True, help="Simulate two machines without a witness, which take over the store.")
 @click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
 @click.option("--around", metavar="ROW", help="Target the faults at this row.")
 @tables_option("--tables", help="Run the tables in this file.")
@@ -98,6 +99,9 @@ def faults(
         raise click.UsageError("--tables and --profile exclude each other")
     if around and options["kinds"]:
         raise click.UsageError("--around and --kind exclude each other")
+    if options["pair"] and options["profile"] != "hacore":
+        raise click.UsageError("--pair and --profile exclude each other")
+    options["nodes"] = 2 if options["pair"] else options["nodes"]
     report = {"first_seed": seed, "seeds": seeds, "around": around, **options, "tables": str(tables or "")}
     profile, numbers = options.pop("profile"), range(seed, seed + seeds)
     own_tables = partial(load_tables, tables) if tables else None

@@ -18,6 +18,7 @@ from hacore.protocol.tables import (
     node_table,
     replica_table,
     service_table,
+    takeover_table,
     watchdog_table,
     worker_table,
 )
@@ -33,6 +34,7 @@ TABLES: dict[str, Table] = {
         worker_table.WORKER,
         copy_table.COPY,
         replica_table.REPLICA,
+        takeover_table.TAKEOVER,
         watchdog_table.WATCHDOG,
     )
 }
@@ -47,6 +49,7 @@ _MODULES: tuple[ModuleType, ...] = (
     worker_table,
     copy_table,
     replica_table,
+    takeover_table,
     watchdog_table,
 )
 

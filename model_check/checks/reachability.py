@@ -83,5 +83,5 @@ def _find_missing(configs: Sequence[ModelConfig], checks: Sequence[Check]) -> It
 
 def model_rows(tables: Mapping[str, Table]) -> set[str]:
     """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
-    in_own_model = {row.id for name in ("watchdog", "copy", "replica") for row in tables[name].rows}
+    in_own_model = {row.id for name in ("watchdog", "copy", "replica", "takeover") for row in tables[name].rows}
     return {row.id for row in observable_rows(tables)} - UNREACHABLE_ROWS.keys() | in_own_model

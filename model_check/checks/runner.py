@@ -28,9 +28,9 @@ from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, 
 from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
-from model_check.checks.replica import explore_replica, prove_replica
 from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
 from model_check.checks.table_loader import load_tables
+from model_check.checks.table_models import TABLE_MODELS
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
 from model_check.checks.unmodelled_rows import check_unmodelled_rows
 from model_check.explore import Progress
@@ -155,7 +155,7 @@ class CheckRun:
         )
         yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded, self.results))
         yield Job("explore", "second copy", partial(explore_second_copy, loaded))
-        yield Job("explore", "replica", partial(explore_replica, loaded, self.results))
+        yield from (Job("explore", it.name, partial(it.explore, loaded, self.results)) for it in TABLE_MODELS)
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
             yield Job("liveness", prop.name, partial(check_liveness, prop, loaded, self.results))
         if is_own and level is not Level.QUICK:
@@ -165,7 +165,7 @@ class CheckRun:
         yield Job("prove", "rows left out", partial(check_unmodelled_rows, loaded))
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
-            yield Job("prove", "replica", partial(prove_replica, loaded))
+            yield from (Job("prove", it.name, partial(it.prove, loaded)) for it in TABLE_MODELS)
             yield from self._list_own_jobs() if is_own else self._list_tlc_comparisons()
 
     def _list_own_jobs(self) -> Iterator[Job]:

@@ -7,7 +7,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
 from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import NO_DEADLOCK, NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
+from hacore.protocol.properties import (
+    FORCED_IN_PRIVATE,
+    NO_DEADLOCK,
+    NO_LOST_WRITE,
+    NO_OUTDATED_PROMOTION,
+    NO_SPLIT_BRAIN,
+    ONE_STORE,
+    TRUE_CONFIRMATION,
+)
 from hacore.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
@@ -35,7 +43,7 @@ from model_check.report.steps import steps_to
 PROPERTY_SENTENCES = {
     **{prop.name: prop.sentence for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)},
     **{prop.name: prop.sentence for prop in (*MULTIPLEXER_PROPERTIES, *PMXCFS_PROPERTIES)},
-    **dict((NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN)),
+    **dict((NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN, FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION)),
 }
 MULTIPLEXER_SENTENCE = (
     "The watchdog multiplexer: clients open, move, close, vanish; it is killed, or paused between reading the clock "

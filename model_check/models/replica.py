@@ -65,11 +65,11 @@ FIELDS = (
 )
 
 
-def _peer(n: Expr) -> Expr:
+def peer_of(n: Expr) -> Expr:
     return ite(n == PAIR[0], PAIR[1], PAIR[0])
 
 
-def _has_replica(n: Expr) -> Expr:
+def is_in_pair(n: Expr) -> Expr:
     return (n == PAIR[0]) | (n == PAIR[1])
 
 
@@ -130,11 +130,11 @@ def _build_semantics() -> TableSemantics:
 
     def is_accurate(c: Context, p: Expr) -> ThreeValued:
         n = c.host[p]
-        matches = (c.current[n] == c.up_to_date[n]) & (c.current[_peer(n)] == sees_peer(c, p))
+        matches = (c.current[n] == c.up_to_date[n]) & (c.current[peer_of(n)] == sees_peer(c, p))
         return ThreeValued(matches | ~c.unchanged[p], matches & c.unchanged[p])
 
     def is_peer_recorded(c: Context, p: Expr) -> ThreeValued:
-        is_named = c.current[_peer(c.host[p])]
+        is_named = c.current[peer_of(c.host[p])]
         return ThreeValued(is_named | ~c.unchanged[p], is_named & c.unchanged[p])
 
     def remember(c: Context, p: Expr) -> None:
@@ -179,7 +179,7 @@ def _build_semantics() -> TableSemantics:
 def _add_runs(model: Model) -> None:
     def make_beginning(purpose: str) -> Effect:
         def begin(c: Context, p: Expr, n: Expr) -> None:
-            c.when(_has_replica(n), _is_in(c, p, "done", "refused", "again"))
+            c.when(is_in_pair(n), _is_in(c, p, "done", "refused", "again"))
             c.replica[p], c.host[p], c.purpose[p], c.unchanged[p] = "begin", n, purpose, False
             is_requested = (c.view[n] == "disconnected") & c.up_to_date[n]
             c.awaited[p] = is_requested if purpose == "claim" else purpose == "start"
@@ -194,7 +194,7 @@ def _add_runs(model: Model) -> None:
         c.alone[n], c.awaited[p] = True, False
 
     def node_is_promoted(c: Context, p: Expr, n: Expr) -> None:
-        c.when(_is_granted(c, p, "start", n), c.up_to_date[n], c.alone[n] | (c.link & ~c.primary[_peer(n)]))
+        c.when(_is_granted(c, p, "start", n), c.up_to_date[n], c.alone[n] | (c.link & ~c.primary[peer_of(n)]))
         c.primary[n], c.awaited[p], c.wrong_promotion = True, False, c.lacks[n]
 
     def node_is_demoted(c: Context, n: Expr) -> None:
@@ -202,18 +202,18 @@ def _add_runs(model: Model) -> None:
 
     def write_is_confirmed_alone(c: Context, n: Expr) -> None:
         c.when(c.primary[n], c.alone[n])
-        c.lacks[_peer(n)] = True
+        c.lacks[peer_of(n)] = True
 
     for action in (device_gets_claim, node_is_promoted):
         model.add_action(f"world.{action.__name__}", action, {"p": RUN, "n": NODE})
-    _add_node_actions(model, node_is_demoted, write_is_confirmed_alone)
+    add_node_actions(model, node_is_demoted, write_is_confirmed_alone)
 
 
-def _add_node_actions(model: Model, *actions: Effect) -> None:
+def add_node_actions(model: Model, *actions: Effect) -> None:
     for action in actions:
 
         def body(c: Context, n: Expr, action: Effect = action) -> None:
-            c.when(_has_replica(n))
+            c.when(is_in_pair(n))
             action(c, n)
 
         model.add_action(f"world.{action.__name__}", body, {"n": NODE})
@@ -234,26 +234,26 @@ def _add_link(model: Model) -> None:
         c.up_to_date[:] = lambda n: c.up_to_date[n] & ~c.lacks[n]
 
     def node_connects_without_disk(c: Context, n: Expr) -> None:
-        c.when(~c.primary[n], ~(c.lacks[_peer(n)] & _is_in_use(c, _peer(n))))
+        c.when(~c.primary[n], ~(c.lacks[peer_of(n)] & _is_in_use(c, peer_of(n))))
         connect(c)
-        c.up_to_date[n], c.lacks[n] = False, ~c.lacks[_peer(n)]
+        c.up_to_date[n], c.lacks[n] = False, ~c.lacks[peer_of(n)]
 
     def resynchronisation_ends(c: Context) -> None:
         c.when(c.link)
         c.up_to_date[:], c.lacks[:] = True, False
 
     def device_notices_link(c: Context, n: Expr) -> None:
-        seen = ite(c.up_to_date[_peer(n)], lift("peer_up_to_date", VIEW), lift("peer_lags", VIEW))
+        seen = ite(c.up_to_date[peer_of(n)], lift("peer_up_to_date", VIEW), lift("peer_lags", VIEW))
         c.view[n] = ite(c.link, seen, lift("disconnected", VIEW))
 
     def peer_leaves_in_order(c: Context, n: Expr) -> None:
         c.when(c.link, c.primary[n], c.up_to_date[n])
-        c.link = c.up_to_date[_peer(n)] = False
+        c.link = c.up_to_date[peer_of(n)] = False
         c.view[:], c.alone[n] = "disconnected", True
 
     for action in (link_breaks, link_returns, resynchronisation_ends):
         model.add_action(f"world.{action.__name__}", action, {})
-    _add_node_actions(model, device_notices_link, peer_leaves_in_order, node_connects_without_disk)
+    add_node_actions(model, device_notices_link, peer_leaves_in_order, node_connects_without_disk)
 
 
 def _add_faults(model: Model) -> None:
@@ -263,17 +263,17 @@ def _add_faults(model: Model) -> None:
         c.awaited[:] = lambda p: c.awaited[p] & (c.host[p] != n)
 
     def disk_fails(c: Context, n: Expr) -> None:
-        c.when(c.link, c.up_to_date[_peer(n)], ~c.lacks[_peer(n)])
+        c.when(c.link, c.up_to_date[peer_of(n)], ~c.lacks[peer_of(n)])
         c.up_to_date[n], c.lacks[n] = False, True
 
     def operator_accepts_loss(c: Context, n: Expr) -> None:
         """From now on, the writes of this node are the confirmed ones. The other node must have ended its service."""
-        c.when(c.view[n] == "disconnected", ~_is_in_use(c, _peer(n)))
+        c.when(c.view[n] == "disconnected", ~_is_in_use(c, peer_of(n)))
         _write_record(c, lambda m: m == n)
         c.lacks[:], c.up_to_date[n] = lambda m: m != n, True
 
     model.add_action("world.record_is_damaged", lambda c: _write_record(c, lambda _: False), {})
-    _add_node_actions(model, node_crashes_and_boots, disk_fails, operator_accepts_loss)
+    add_node_actions(model, node_crashes_and_boots, disk_fails, operator_accepts_loss)
 
 
 def auxiliary_invariants(c: Context) -> dict[str, Expr]:
@@ -302,7 +302,7 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
         return may_go_alone(n) & ~c.lacks[n]
 
     return {
-        "RunsHaveReplica": of_runs(lambda _, n: _has_replica(n)),
+        "RunsHaveReplica": of_runs(lambda _, n: is_in_pair(n)),
         "OnlyChecksInspect": of_runs(
             lambda p, _: implies(_is_in(c, p, "inspecting", "recording"), c.purpose[p] == "check")
         ),

@@ -26,6 +26,7 @@ ACTORS = {
     "worker": "A worker on node {n}",
     "copy": "The LRM",
     "replica": "Run {p} of the replica table",
+    "takeover": "The takeover daemon of node {n}",
     "watchdog": "The watchdog multiplexer",
 }
 """By table."""
@@ -76,6 +77,7 @@ CALL_FAULTS = {
     "(lost)": "The request is lost.",
     "(late)": "The request is delayed, and may still take effect.",
     "(too late)": "The deadline has already passed.",
+    "(half done)": "The attempt fails halfway.",
     "(fails)": "The attempt fails.",
 }
 """By the end of an action's name."""
@@ -103,6 +105,10 @@ CONSEQUENCES = {
     properties.LAST_DEADLINE_COUNTS.name: "The node can be reset while it is healthy, or after its lock has expired.",
     properties.NO_OUTDATED_PROMOTION.name: "The service continues with old data, and confirmed writes are lost.",
     properties.NO_SPLIT_BRAIN.name: "Each replica has writes that the other lacks, so those of one must be discarded.",
+    properties.ONE_STORE.name: "Each machine can have its own store and master, so each service can run twice.",
+    properties.NO_LOST_WRITE.name: "The master can act on an old lock or record, and promote an outdated replica.",
+    properties.FORCED_IN_PRIVATE.name: "The members can have different entries at the same place of their logs.",
+    properties.TRUE_CONFIRMATION.name: "The master recovers services that may still run, so they can run twice.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }
 """By property."""

@@ -15,7 +15,7 @@ from hacore.protocol.tables.replica_table import (
     REMEMBER_RECORD,
     REPLICA,
 )
-from model_check.checks.replica import explore_replica, prove_replica
+from model_check.checks.table_models import REPLICA_MODEL
 from model_check.report.outcome import Verdict
 
 
@@ -61,19 +61,19 @@ WEAKENED = {
 
 @pytest.mark.slow
 def test_properties_hold_and_every_row_fires() -> None:
-    check = explore_replica(TABLES)
+    check = REPLICA_MODEL.explore(TABLES)
     assert check.verdict is Verdict.PASSED
     assert {row for row, count in check.fired.items() if count} >= REPLICA.by_id.keys()
 
 
 def test_properties_are_proved() -> None:
-    assert prove_replica(TABLES).verdict is Verdict.PASSED
+    assert REPLICA_MODEL.prove(TABLES).verdict is Verdict.PASSED
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", WEAKENED)
 def test_each_precaution_is_needed(name: str) -> None:
     tables = {**TABLES, "replica": WEAKENED[name]}
-    (violation,) = explore_replica(tables).violations
+    (violation,) = REPLICA_MODEL.explore(tables).violations
     assert violation.property in {NO_OUTDATED_PROMOTION.name, NO_SPLIT_BRAIN.name}
-    assert prove_replica(tables).verdict is Verdict.NOT_PROVED
+    assert REPLICA_MODEL.prove(tables).verdict is Verdict.NOT_PROVED

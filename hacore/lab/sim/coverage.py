@@ -157,6 +157,7 @@ UNSEEN_REASONS = {
     "worker.stopping.restart": NO_RESTARTS_REASON,
     **{f"service.{state}.follow": NO_HOLDER_REASON for state in ("started", "request_stop", "stopped", "relocate")},
     "replica.": "The table runs beside the daemons, and is not traced. Tests run it in simulations and on real stores.",
+    "takeover.": "The table runs only in a pair, and is not traced. Tests run it in simulations of pairs.",
     "service.new.node_off": NO_HOLDER_REASON,
 }
 """Why rows do not occur in runs, by the prefix of their ids."""

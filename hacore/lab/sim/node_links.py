@@ -47,6 +47,7 @@ class FenceDevices:
     def __init__(self, sim: SimulatorCore) -> None:
         self.sim = sim
         self.behaviours: Sequence[str] = DEVICE_BEHAVIOURS
+        self.device = _DEVICE
 
     def power_off(self, process: SimProcess, request: PowerOff) -> tuple[bool, None]:
         rng, node = self.sim.rng, self.sim.nodes[request.target]
@@ -59,7 +60,7 @@ class FenceDevices:
         elif behaviour == "hangs":
             self._report(process, request, "no answer in time", request.until_s - self.sim.read_clock(process.node))
         else:
-            doubt = explain_doubtful_switch(_DEVICE, was_off=not node.powered)
+            doubt = explain_doubtful_switch(self.device, was_off=not node.powered)
             switch_s = rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
             self.sim.schedule(switch_s, lambda: self._switch_off(node))
             self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))

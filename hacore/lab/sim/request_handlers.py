@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any
@@ -175,6 +175,10 @@ class RequestHandler:
             CloseHardware: self._close_hardware,
             **replicas.handlers,
         }
+
+    def add_handlers(self, handlers: Mapping[type[Request[Any]], Callable[..., tuple[bool, Any]]]) -> None:
+        """Answer further types of requests."""
+        self._handlers.update(handlers)
 
     def handle(self, process: SimProcess, request: Request[Any]) -> tuple[bool, Any]:
         """Return whether the answer is delivered later, and the answer if not."""

@@ -12,6 +12,7 @@ What is simulated:
   one continues with the hardware and its clients.
 - *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
 - *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore.lab.sim.mirror`.
+- *A pair* also has members of the store, and takeover daemons: :mod:`hacore.lab.sim.pair_simulator`.
 
 :class:`hacore.lab.sim.state_checker.SafetyChecker` checks the safety properties after each event.
 """
@@ -119,6 +120,8 @@ class Simulator(SimulatorCore):
         self.observers: list[ProcessObserver] = []
         self.max_off_time_s = 0.0
         """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
+        self.required_settings: dict[str, JSON] = {}
+        """The settings that an operator must keep."""
         self.ends_slow_shutdowns = True
         """Whether an operator powers off a node whose shutdown does not end."""
         self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
@@ -506,6 +509,14 @@ class Simulator(SimulatorCore):
             self.proceed(process, lambda: self._start_round(process))
 
     # ------------------------------------------------------------------------------------------------------- store
+
+    def find_store_problem(self) -> str:
+        """Return why the members of the store have not converged, or "". Only a pair has simulated members."""
+        return ""
+
+    def describe_store(self) -> object:
+        """Return the part of their state that does not change while the cluster is idle."""
+        return None
 
     def write(self, key: str, value: JSON) -> None:
         """Write a document as an operator."""

@@ -59,7 +59,8 @@ def state_fingerprint(sim: Simulator) -> Any:
     faults = sim.services.down_parts.copy(), sim.services.check_outcomes.copy()
     mirrors = [mirror.report(each) for mirror in sim.replicas.mirrors.values() for each in mirror.replicas.values()]
     is_resyncing = any(report.link == "resyncing" for report in mirrors)
-    return documents, nodes, faults, mirrors, sim.now if is_resyncing or _awaits_failed_check(sim) else 0.0
+    busy_s = sim.now if is_resyncing or _awaits_failed_check(sim) else 0.0
+    return documents, nodes, faults, mirrors, sim.describe_store(), busy_s
 
 
 def _awaits_failed_check(sim: Simulator) -> bool:

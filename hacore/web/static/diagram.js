@@ -2,7 +2,7 @@
 
 import { centre, h, note } from "./dom.js";
 
-export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy", replica: "Replica" };
+export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy", replica: "Replica", takeover: "Takeover" };
 
 export class Diagram {
   element = h("div.card.diagram", { tabindex: 0, role: "group", "aria-label": "State diagram" });

@@ -95,10 +95,10 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
                     assert SECRET not in str(page.request.get(f"{url}api/{path}").json())
                 for table in TABLES:
                     page.goto(f"{url}#states/{table}")
-                    shown = (
-                        '[data-state="replica/begin"]' if table == "replica" else f'.current[data-state^="{table}/"]'
-                    )
-                    expect(page.locator(f".diagram:not(.stale) {shown}")).to_have_count(1)  # replica has no trace
+                    shown = f'.current[data-state^="{table}/"]'
+                    if table in {"replica", "takeover"}:  # they are in no trace
+                        shown = f'[data-state="{table}/{TABLES[table].initial}"]'
+                    expect(page.locator(f".diagram:not(.stale) {shown}")).to_have_count(1)
                 page.goto(f"{url}#cluster")
                 page.context.set_offline(True)
                 expect(connection).to_have_text("No connection")

@@ -120,6 +120,7 @@ class Campaign:
     """Each seed writes its traces to a directory below this one."""
     kinds: Sequence[str] = ()
     """The kinds of faults to inject; by default each fault phase draws some."""
+    pair: bool = False
     around: str = ""
     targets: list[list[TargetPoint]] = field(default_factory=list)
 
@@ -137,7 +138,7 @@ class Campaign:
         """Target the faults at a row. Raises ArgumentError if it is unknown, NotFoundError if no seed reaches it."""
         placement = assign_round_robin(self.services, self.nodes)
         try:
-            self.around, self.targets = row, find_targets(row, placement, nodes=self.nodes, **self.load_profile())
+            self.around, self.targets = row, find_targets(row, placement, **self._load_options())
         except LookupError as unknown:
             raise ArgumentError(unknown.args[0]) from None
         if not self.targets:
@@ -181,9 +182,12 @@ class Campaign:
         size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
         return [f"{self.unit} {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
+    def _load_options(self) -> dict[str, Any]:
+        return {"nodes": self.nodes, "pair": self.pair, **self.load_profile()}
+
     def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
         placement = assign_round_robin(self.services, self.nodes)
-        options = {"nodes": self.nodes, "keep": keep, **self.load_profile()}
+        options = {"keep": keep, **self._load_options()}
         if self.load_tables:
             options["tables"] = self.load_tables()
         if self.around:

@@ -22,6 +22,7 @@ from hacore.lab.sim.faults.operation_checker import OperationChecker
 from hacore.lab.sim.faults.workload import Workload
 from hacore.lab.sim.node_links import fencing_setting
 from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.pair_simulator import PairSimulator
 from hacore.lab.sim.simulator import Simulator
 from hacore.lab.sim.skip_idle import advance
 from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
@@ -110,6 +111,7 @@ class FaultRun:
 
     ``fault_kinds``: the kinds of faults; by default each fault phase draws some. ``keep``: the names of the faults to
     inject; None: all. ``make_injector``: creates the fault injector. ``options``: see :class:`Simulator`.
+    ``pair``: simulate two nodes that can take over the store.
 
     In every second seed the nodes have fencing devices, which work, fail or hang. In every third seed only some
     services are declared safe to kill; in the others, the cluster's setting declares all.
@@ -124,10 +126,12 @@ class FaultRun:
         fault_kinds: Sequence[str] = (),
         keep: Collection[str] | None = None,
         make_injector: Callable[[Simulator, Sequence[str], Collection[str] | None], FaultInjector] | None = None,
+        pair: bool = False,
         **options: Any,
     ) -> None:
         self.services, self.duration_s = services, duration_s
-        self.sim = Simulator(seed, **{"timing": TIMING, **options})
+        make_simulator = PairSimulator if pair else Simulator
+        self.sim = make_simulator(seed, **{"timing": TIMING, **options})
         self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
         self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
         self.checks_operation = options.keys() <= {"nodes", "timing"}
@@ -439,4 +443,5 @@ class FaultInjector(Workload):
             return f"{outdated} use an old timing"
         states = operator.status.get("nodes", {})
         unexpected = {name: state for name, state in states.items() if state != "online"}
-        return f"node states {unexpected}" if unexpected or not states else self.sim.replicas.find_problem()
+        problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
+        return f"node states {unexpected}" if unexpected or not states else problem

@@ -121,10 +121,10 @@ class Workload(FaultActions):
             self.operator.configure(sid, replace(resource, shared_storage=True, config=config))
 
     def reset_settings(self, **settings: JSON) -> None:
-        """Replace the cluster's settings, except its timing."""
+        """Replace the cluster's settings, except its timing and the required ones."""
         if timing := (self.sim.store[SETTINGS].value or {}).get("timing"):
             settings["timing"] = timing
-        self.sim.write(SETTINGS, settings)
+        self.sim.write(SETTINGS, settings | self.sim.required_settings)
 
     def _write(self, key: str, value: JSON) -> None:
         self._is_configured = self.has_lasting_faults = True

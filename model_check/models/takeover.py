@@ -1,0 +1,305 @@
+"""A model of the takeover table: two machines, each with its daemon, its member of etcd, and files on disk and in /run.
+
+The model has no time, and no step is bound to happen. So a daemon may pause anywhere, and may suspect a healthy peer. A
+cut link is a run without steps that need both members, a dead device one in which each power-off fails, and a late
+power-off command is a loss of power. The model follows one write, which may be any. It assumes this of etcd:
+
+1. A call is confirmed only with all members that vote, and not by a learner.
+2. After a barrier, each member that votes has marked all earlier entries as committed, on its disk.
+3. A forced start keeps the marked entries. The peer's removal is durable once the forced member has confirmed a write.
+
+And this of the host: MEMBER_CONFIRMS includes a barrier; a member starts only after the decision, or its removal, is
+durable; and the operator's command excludes the daemon from the hold until the decision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hacore.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
+from hacore.protocol.table import Table
+from hacore.protocol.tables import takeover_table as protocol
+from model_check.language.model import BOOL, Context, Enum, Expr, Field, Model, every, implies, ite, lift
+from model_check.models.replica import NODE, PAIR, add_node_actions, is_in_pair, peer_of
+from model_check.models.rows import UNKNOWN, ActionOutcome, Effect, TableSemantics, add_rows, unknown_if
+
+MEMBER = Enum("member", ("stopped", "serving", "private"))
+LISTING = Enum("listing", ("voter", "half_removed", "removed", "learner"))
+REJOIN = Enum("rejoin", ("idle", "listing", "emptying", "adding"))
+ENTRY = Enum("entry", ("absent", "unmarked", "marked"))
+CALL = Enum("call", ("unsent", "committed", "unanswered", "confirmed"))
+
+FIELDS = (
+    Field("member", MEMBER, (NODE,), "stopped", "The member's process. A private one was forced, and is out of reach."),
+    Field("lists_peer", LISTING, (NODE,), "voter", "What the peer is according to the member's data."),
+    Field("held", BOOL, (NODE,), False, "The member cannot start."),
+    Field("decided", BOOL, (NODE,), False, "The disk has the decision, so each start forces the member."),
+    Field("saw_confirmation", BOOL, (NODE,), False, "The member has confirmed the daemon's call, any time ago."),
+    Field("noted", BOOL, (NODE,), False, "The member is noted as current."),
+    Field("step_done", BOOL, (NODE,), False, "The daemon's last action has succeeded."),
+    Field("rejoin", REJOIN, (NODE,), "idle", "The next step of the member's return."),
+    Field("call", CALL, (), "unsent", "The call with the write that the model follows."),
+    Field("entry", ENTRY, (NODE,), "absent", "Whether the member's log has that write, and marks it as committed."),
+    Field("used_store", BOOL, (NODE,), False, "The machine has reached the store since it was last off."),
+    Field("false_confirmation", BOOL, (), False, "Such a machine was confirmed to be off."),
+)
+
+
+def build_takeover_model(
+    table: Table = protocol.TAKEOVER, *, has_write_barrier: bool = True, has_probe_barrier: bool = True
+) -> Model:
+    """Build the model, with its properties as invariants. The flags: whether a barrier follows these calls."""
+    states = Enum("takeover", ("off", *table.by_state))
+    model = Model("takeover", (*FIELDS, Field("takeover", states, (NODE,), "off", "The daemon's state in the table.")))
+    add_rows(model, _build_semantics(), table)
+    _add_machines(model, table.initial)
+    _add_calls(model, has_write_barrier=has_write_barrier, has_probe_barrier=has_probe_barrier)
+    _add_rejoin(model)
+    c = model.state()
+    model.invariants = {
+        ONE_STORE.name: ~(_is_alone(c, PAIR[0]) & _is_alone(c, PAIR[1])),
+        NO_LOST_WRITE.name: implies(c.call == "confirmed", _is_write_stored(c)),
+        FORCED_IN_PRIVATE.name: _of_both(lambda n, _: (c.lists_peer[n] != "half_removed") | (c.member[n] != "serving")),
+        TRUE_CONFIRMATION.name: ~c.false_confirmation,
+    }
+    return model
+
+
+def _of_both(holds: Callable[[Expr, Expr], Expr]) -> Expr:
+    return holds(*PAIR) & holds(*reversed(PAIR))
+
+
+def _is_alone(c: Context, n: Expr) -> Expr:
+    """Whether the member needs no other one for a quorum."""
+    is_alone: Expr = c.lists_peer[n] != "voter"
+    return is_alone
+
+
+def _can_confirm(c: Context, n: Expr) -> Expr:
+    has_quorum = _is_alone(c, n) | (~_is_alone(c, peer_of(n)) & (c.member[peer_of(n)] == "serving"))
+    return has_quorum & (c.member[n] == "serving")
+
+
+def _is_write_stored(c: Context) -> Expr:
+    """Whether each quorum has the write."""
+    return _of_both(lambda n, peer: implies(c.entry[n] == "absent", ~_is_alone(c, n) & (c.entry[peer] != "absent")))
+
+
+def _end_daemon(c: Context, n: Expr, state: str) -> None:
+    c.takeover[n], c.rejoin[n] = state, "idle"
+    c.saw_confirmation[n] = c.step_done[n] = False
+
+
+def _switch_off(c: Context, n: Expr) -> None:
+    _end_daemon(c, n, "off")
+    c.member[n] = "stopped"
+    c.held[n] = c.noted[n] = c.used_store[n] = False
+
+
+def _hold(c: Context, n: Expr) -> None:
+    c.held[n], c.member[n] = True, "stopped"
+
+
+def _start_member(c: Context, n: Expr) -> None:
+    """Start the member. The decision forces it, which drops an unmarked entry and changes the leader's term."""
+    is_forced = c.decided[n]
+    c.member[n] = ite(is_forced, lift("private", MEMBER), lift("serving", MEMBER))
+    c.lists_peer[n] = ite(is_forced & (c.lists_peer[n] != "removed"), lift("half_removed", LISTING), c.lists_peer[n])
+    c.entry[n] = ite(is_forced & (c.entry[n] == "unmarked"), lift("absent", ENTRY), c.entry[n])
+    c.call = ite(is_forced & (c.call == "committed"), lift("unanswered", CALL), c.call)
+
+
+def _assign(field: str, value: object) -> Effect:
+    def assign(c: Context, n: Expr) -> None:
+        getattr(c, field)[n] = value
+
+    return assign
+
+
+def _list_outcomes(effect: Effect, first_part: Effect | None = None) -> list[ActionOutcome]:
+    """Return the outcomes of an action. One that fails has no effect, all of it, or its first part."""
+
+    def make_outcome(name: str, part: Effect) -> ActionOutcome:
+        def perform(c: Context, n: Expr) -> None:
+            part(c, n)
+            c.step_done[n] = not name
+
+        return ActionOutcome(name, perform)
+
+    parts = {"": effect, " (unanswered)": effect, " (half done)": first_part, " (fails)": lambda c, n: None}
+    return [make_outcome(name, part) for name, part in parts.items() if part]
+
+
+def _build_semantics() -> TableSemantics:
+    def force(c: Context, n: Expr) -> None:
+        c.held[n] = False
+        _start_member(c, n)
+
+    def confirm_off(c: Context, n: Expr) -> None:
+        c.when(c.member[n] == "private")
+        c.lists_peer[n], c.false_confirmation = "removed", c.used_store[peer_of(n)]
+
+    return TableSemantics(
+        table="takeover",
+        state_field="takeover",
+        params={"n": NODE},
+        facts={
+            protocol.MEMBER_EXCLUDED: lambda c, n: UNKNOWN,
+            protocol.MEMBER_RUNS: lambda c, n: UNKNOWN,
+            protocol.TAKEOVER_ARMED: lambda c, n: UNKNOWN,
+            protocol.PEER_SILENT: lambda c, n: UNKNOWN,
+            protocol.PEER_OVERDUE: lambda c, n: UNKNOWN,
+            protocol.DEVICE_ANSWERS: lambda c, n: UNKNOWN,
+            protocol.DEVICE_REPORTS_OFF: lambda c, n: UNKNOWN,
+            protocol.DECISION_RECORDED: lambda c, n: c.decided[n],
+            protocol.MEMBER_HELD: lambda c, n: c.held[n],
+            protocol.MEMBER_CONFIRMS: lambda c, n: c.saw_confirmation[n],
+            protocol.MEMBER_CURRENT: lambda c, n: unknown_if(c.noted[n]),  # the note may get lost
+            protocol.STEP_DONE: lambda c, n: c.step_done[n],
+        },
+        effects={
+            protocol.NOTE_CURRENT: _list_outcomes(_assign("noted", True)),
+            protocol.HOLD_MEMBER: _list_outcomes(_hold, _assign("held", True)),
+            protocol.RELEASE_MEMBER: _list_outcomes(_assign("held", False)),
+            protocol.SWITCH_PEER_OFF: _list_outcomes(lambda c, n: _switch_off(c, peer_of(n))),
+            protocol.RECORD_DECISION: _list_outcomes(_assign("decided", True)),
+            protocol.FORCE_MEMBER: _list_outcomes(force, _assign("held", False)),
+            protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
+            protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
+            protocol.REJOIN_STORE: _list_outcomes(_assign("rejoin", "listing")),
+        },
+        answer_resets={protocol.MEMBER_CONFIRMS: _assign("saw_confirmation", False)},
+    )
+
+
+def _add_machines(model: Model, initial_state: str) -> None:
+    def machine_boots(c: Context, n: Expr) -> None:
+        c.when(c.takeover[n] == "off")
+        c.takeover[n] = initial_state
+
+    def machine_loses_power(c: Context, n: Expr) -> None:
+        _switch_off(c, n)
+
+    def daemon_restarts(c: Context, n: Expr) -> None:
+        c.when(c.takeover[n] != "off")
+        _end_daemon(c, n, initial_state)
+
+    def member_starts(c: Context, n: Expr) -> None:
+        c.when(c.takeover[n] != "off", c.member[n] == "stopped", ~c.held[n])
+        _start_member(c, n)
+
+    def member_stops(c: Context, n: Expr) -> None:
+        c.member[n] = "stopped"
+
+    def operator_confirms_peer_off(c: Context, n: Expr) -> None:
+        """Take the daemon's place up to the decision, which follows as after a device's answer."""
+        c.when(c.noted[n], c.takeover[peer_of(n)] == "off")
+        _hold(c, n)
+        c.takeover[n], c.step_done[n] = "switched", True
+
+    add_node_actions(model, machine_boots, machine_loses_power, daemon_restarts)
+    add_node_actions(model, member_starts, member_stops, operator_confirms_peer_off)
+
+
+def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool) -> None:
+    def write_barrier(c: Context, n: Expr) -> None:
+        has_entry = (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer_of(n)] != "absent"))
+        c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), lift("marked", ENTRY), c.entry[m])
+
+    def write_is_committed(c: Context, n: Expr) -> None:
+        c.when(c.call == "unsent", _can_confirm(c, n))
+        c.call = "committed"
+        c.entry[:] = lambda m: ite((m == n) | ~_is_alone(c, n), lift("unmarked", ENTRY), c.entry[m])
+
+    def write_is_confirmed(c: Context, n: Expr) -> None:
+        c.when(c.call == "committed", _can_confirm(c, n))
+        c.call = "confirmed"
+        if has_write_barrier:
+            write_barrier(c, n)
+
+    def entry_is_marked(c: Context, n: Expr) -> None:
+        c.when(c.member[n] == "serving", c.entry[n] == "unmarked")
+        c.entry[n] = "marked"
+
+    def member_confirms_probe(c: Context, n: Expr) -> None:
+        c.when(c.takeover[n] == "watching", _can_confirm(c, n))
+        c.saw_confirmation[n] = True
+        if has_probe_barrier:
+            write_barrier(c, n)
+
+    def machine_reaches_store(c: Context, n: Expr) -> None:
+        c.when(c.takeover[n] != "off", _can_confirm(c, n) | _can_confirm(c, peer_of(n)))
+        c.used_store[n] = True
+
+    add_node_actions(model, write_is_committed, write_is_confirmed, entry_is_marked)
+    add_node_actions(model, member_confirms_probe, machine_reaches_store)
+
+
+def _add_rejoin(model: Model) -> None:
+    """Add the steps of REJOIN_STORE. A learner may be promoted at any time, even if it is empty or off."""
+
+    def member_is_found_unlisted(c: Context, n: Expr) -> None:
+        c.when(c.rejoin[n] == "listing", c.member[peer_of(n)] == "serving", c.lists_peer[peer_of(n)] == "removed")
+        c.rejoin[n] = "emptying"
+
+    def data_is_put_aside(c: Context, n: Expr) -> None:
+        c.when(c.rejoin[n] == "emptying")
+        c.rejoin[n], c.member[n], c.lists_peer[n], c.entry[n] = "adding", "stopped", "voter", "absent"
+
+    def learner_is_added(c: Context, n: Expr) -> None:
+        c.when(c.rejoin[n] == "adding", _can_confirm(c, peer_of(n)))
+        c.rejoin[n], c.lists_peer[peer_of(n)] = "idle", "learner"
+
+    def member_catches_up(c: Context, n: Expr) -> None:
+        c.when(c.lists_peer[peer_of(n)].isin("learner", "voter"), _of_both(lambda m, _: c.member[m] == "serving"))
+        c.when(c.entry[n] == "absent", c.entry[peer_of(n)] != "absent")
+        c.entry[n] = "unmarked"
+
+    def learner_is_promoted(c: Context, n: Expr) -> None:
+        c.when(c.lists_peer[peer_of(n)] == "learner", _can_confirm(c, peer_of(n)))
+        c.lists_peer[peer_of(n)] = "voter"
+
+    add_node_actions(model, member_is_found_unlisted, data_is_put_aside, learner_is_added)
+    add_node_actions(model, member_catches_up, learner_is_promoted)
+
+
+def auxiliary_invariants(c: Context) -> dict[str, Expr]:
+    """Return what makes the properties inductive."""
+
+    def has_done(n: Expr, *states: str) -> Expr:
+        is_done: Expr = c.takeover[n].isin(*states) & c.step_done[n]
+        return is_done
+
+    def has_won(n: Expr) -> Expr:
+        return has_done(n, "switched") | c.decided[n]
+
+    def may_go_alone(n: Expr) -> Expr:
+        is_trying = ~c.takeover[n].isin("off", "watching")
+        return _is_alone(c, n) | c.saw_confirmation[n] | c.noted[n] | is_trying | c.decided[n]
+
+    def is_forcing(n: Expr) -> Expr:
+        is_in_rows: Expr = c.takeover[n].isin("forced", "confirmed", "closing")
+        return is_in_rows | (c.lists_peer[n] == "half_removed")
+
+    implications: dict[str, Callable[[Expr, Expr], Expr]] = {
+        "OffForgets": lambda n, _: implies(
+            c.takeover[n] == "off", ~(c.noted[n] | c.saw_confirmation[n] | c.used_store[n])
+        ),
+        "WinnerExcludesPeer": lambda n, peer: implies(has_won(n) | _is_alone(c, n), ~may_go_alone(peer)),
+        "WinnerIsUnreachable": lambda n, peer: implies(has_won(n), (c.member[n] != "serving") & ~c.used_store[peer]),
+        "HoldLasts": lambda n, _: implies(has_done(n, "held", "switched"), c.held[n] & (c.member[n] == "stopped")),
+        "ForceNeedsDecision": lambda n, _: implies(is_forcing(n), c.decided[n]),
+        "PrivateIsAlone": lambda n, _: implies(c.member[n] == "private", _is_alone(c, n)),
+        "ConfirmationEndsForce": lambda n, _: implies(
+            has_done(n, "confirmed") | (c.takeover[n] == "closing"), c.lists_peer[n] == "removed"
+        ),
+        "OnlyUnlistedIsEmptied": lambda n, peer: implies(
+            c.rejoin[n].isin("emptying", "adding"), c.lists_peer[peer] == "removed"
+        ),
+        "CurrentHasMarked": lambda n, _: implies((c.call == "confirmed") & may_go_alone(n), c.entry[n] == "marked"),
+    }
+    return {
+        "OnlyPairRuns": every(NODE, lambda n: is_in_pair(n) | (c.takeover[n] == "off")),
+        "CommittedIsStored": implies(c.call == "committed", _is_write_stored(c)),
+        **{name: _of_both(holds) for name, holds in implications.items()},
+    }

@@ -1,0 +1,104 @@
+"""The takeover table keeps its properties, its model has the runs that matter, and each safeguard is needed."""
+
+from dataclasses import replace
+
+import pytest
+
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
+from hacore.protocol.table import ALWAYS, Table
+from hacore.protocol.tables.takeover_table import HOLD_MEMBER, SWITCH_PEER_OFF, TAKEOVER
+from model_check.checks.safety import find_violation
+from model_check.checks.table_models import TAKEOVER_MODEL
+from model_check.language.ground import GroundModel
+from model_check.language.script import run_script
+from model_check.models.takeover import build_takeover_model
+from model_check.report.outcome import Verdict
+
+BOOT = "machine_boots member_starts"
+NOTE = "member_confirms_probe watching.current"
+HOLD = "watching.suspect suspecting.hold"
+DECIDE = "held.continue switched.continue"
+FORCE = "watching.force forced.continue confirmed.continue closing.continue watching.release member_starts"
+LEARN = "watching.rejoin member_is_found_unlisted data_is_put_aside learner_is_added member_starts"
+
+
+def on(node: int, *steps: str) -> list[str]:
+    """Return the lines of a script for these rows and events."""
+    names = [f"takeover.{name}" if "." in name else f"world.{name}" for name in " ".join(steps).split()]
+    return [f"{name} n={node}" for name in names]
+
+
+HEALTHY = on(0, BOOT) + on(1, BOOT, NOTE) + on(0, NOTE, "write_is_committed write_is_confirmed")
+TAKEN_OVER = on(0, HOLD, DECIDE, FORCE)
+RUNS = {
+    "both try at once": on(1, HOLD) + TAKEN_OVER,
+    "boots alone with old data": TAKEN_OVER + on(0, "machine_loses_power") + on(1, BOOT, "watching.maybe_old"),
+    "survivor fails in the middle": (
+        on(0, HOLD, DECIDE, "watching.force machine_loses_power") + on(1, BOOT) + on(0, BOOT, FORCE, NOTE)
+    ),
+    "loser has not been promoted": TAKEN_OVER + on(1, BOOT, LEARN, "member_catches_up"),
+    "operator confirms": on(1, "machine_loses_power") + on(0, "operator_confirms_peer_off switched.continue", FORCE),
+}
+"""After each of them, node 1 must not take over."""
+
+
+@pytest.fixture(scope="module")
+def ground() -> GroundModel:
+    return GroundModel(build_takeover_model())
+
+
+@pytest.mark.parametrize("name", RUNS)
+def test_run_is_possible_and_the_loser_cannot_continue(ground: GroundModel, name: str) -> None:
+    run_script(ground, HEALTHY + RUNS[name])
+    for steps in (NOTE, HOLD, DECIDE):
+        with pytest.raises(LookupError):
+            run_script(ground, HEALTHY + RUNS[name] + on(1, steps))
+
+
+def test_loser_rejoins_and_takes_over_later(ground: GroundModel) -> None:
+    run_script(ground, HEALTHY + TAKEN_OVER + on(1, BOOT, LEARN, "learner_is_promoted", NOTE, HOLD, DECIDE, FORCE))
+
+
+@pytest.mark.thorough
+def test_properties_hold_and_every_row_fires() -> None:
+    check = TAKEOVER_MODEL.explore(TABLES)
+    assert check.verdict is Verdict.PASSED
+    assert {row for row, count in check.fired.items() if count} >= TAKEOVER.by_id.keys()
+
+
+@pytest.mark.thorough
+def test_properties_are_proved() -> None:
+    assert TAKEOVER_MODEL.prove(TABLES).verdict is Verdict.PASSED
+
+
+def weaken(row: str, table: Table = TAKEOVER, **change: object) -> Table:
+    return table.replace_rows({f"takeover.{row}": table.copy_row(f"takeover.{row}", **change)})
+
+
+WEAKENED = {
+    "member need not be current": (TAKEOVER.replace_rows({"takeover.watching.maybe_old": ()}), ONE_STORE),
+    "power-off before the hold": (
+        weaken("held.continue", weaken("suspecting.hold", do=(SWITCH_PEER_OFF,)), do=(HOLD_MEMBER,)),
+        ONE_STORE,
+    ),
+    "failed hold is ignored": (weaken("held.continue", guard=ALWAYS), TRUE_CONFIRMATION),
+    "failed power-off is ignored": (weaken("switched.continue", guard=ALWAYS), ONE_STORE),
+    "failed confirmation is ignored": (weaken("confirmed.continue", guard=ALWAYS), FORCED_IN_PRIVATE),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", WEAKENED)
+def test_each_safeguard_is_needed(name: str) -> None:
+    table, broken = WEAKENED[name]
+    violation, _ = find_violation(build_takeover_model(table), (), broken.name)
+    assert violation
+    assert TAKEOVER_MODEL.prove({"takeover": table}).verdict is Verdict.NOT_PROVED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("barrier", ["has_write_barrier", "has_probe_barrier"])
+def test_each_barrier_is_needed(barrier: str) -> None:
+    weakened = replace(TAKEOVER_MODEL, build=lambda table: build_takeover_model(table, **{barrier: False}))
+    assert [violation.property for violation in weakened.explore(TABLES).violations] == [NO_LOST_WRITE.name]

@@ -1,0 +1,234 @@
+"""A simulated pair survives the loss of either machine, and the survivor's services keep running."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from hacore.config.store_backends import EtcdBackend
+from hacore.documents.schema import COMMANDS, Resource
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.operators import Operator
+from hacore.lab.sim.pair_simulator import PairSimulator
+from hacore.lab.sim.state_checker import ViolationError
+from hacore.protocol.catalog import TABLES
+from hacore.protocol.durations import Timing
+from hacore.protocol.properties import TRUE_CONFIRMATION
+from hacore.protocol.tables.takeover_table import TAKEOVER
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = [traced_in_long_tests, pytest.mark.thorough]
+TIMING = Timing.from_settings(EtcdBackend.timing)
+SERVICES = {"ct:1": "n1", "ct:2": "n2"}
+PEERS = {"n1": "n2", "n2": "n1"}
+TAKEOVER_ROWS = [
+    "suspecting.hold",
+    "held.continue",
+    "switched.continue",
+    "watching.force",
+    "forced.continue",
+    "confirmed.continue",
+    "closing.continue",
+    "watching.release",
+]
+
+
+class Pair(SimulatedCluster):
+    """Two nodes with working devices, and etcd's default timing."""
+
+    sim: PairSimulator
+
+    def __init__(self, services: dict[str, str] = SERVICES, seed: int = 1, **options: Any) -> None:
+        self.sim = PairSimulator(seed, timing=TIMING, **options)
+        self.operator, self.devices = Operator(self.sim), self.sim.handler.fence_devices
+        self.devices.behaviours = ["works"]
+        self.sim.start_cluster(services, timing=dict(EtcdBackend.timing))
+        self.wait_until(30, lambda: self.operator.is_running(*services))
+        self.sim.run(3)
+
+    def wait_undisturbed(self, name: str, condition: Callable[[], bool], limit_s: float = 60) -> float:
+        """Return the time until the condition holds. Meanwhile no service must stop on this node."""
+        node = self.sim.nodes[name]
+        running = set(node.running)
+        duration_s = self.wait_until(limit_s, lambda: condition() or not running <= node.running)
+        assert running <= node.running, self.sim.format_log()
+        return duration_s
+
+    def wait_for_failover(self, survivor: str) -> float:
+        return self.wait_undisturbed(survivor, lambda: self.sim.nodes[survivor].running >= SERVICES.keys())
+
+    def assert_nothing_moves(self) -> None:
+        before = {node: set(node.running) for node in self.sim.nodes.values()}
+        self.assert_never(60, lambda: any(node.running != running for node, running in before.items()))
+
+    def bring_back(self, name: str) -> None:
+        self.sim.boot(name)
+        self.wait_undisturbed(PEERS[name], lambda: not self.sim.find_store_problem())
+        self.wait_undisturbed(PEERS[name], lambda: self.operator.status["nodes"][name] == "online")
+
+    def use_outlets(self) -> None:
+        """Use devices whose answer "already off" does not count."""
+        self.devices.device = self.devices.device._replace(is_bmc=False)
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+@pytest.mark.parametrize("is_master", [False, True])
+def test_services_are_recovered_right_after_the_takeover(is_master: bool, is_frozen: bool) -> None:
+    pair = Pair()
+    master = pair.operator.find_master()
+    lost = master if is_master else PEERS[master]
+    node, survivor = pair.sim.nodes[lost], pair.sim.nodes[PEERS[lost]]
+    if is_frozen:
+        pair.sim.send_signal(node, "lrm", "restart")
+        pair.wait_until(30, lambda: "lrm" not in node.daemons)
+        assert [*map(pair.operator.service_state, node.running)] == ["freeze"]
+    pair.sim.power_off(lost, "power")
+    takeover_s = pair.wait_undisturbed(survivor.name, lambda: pair.sim.can_reach_store(survivor))
+    recovery_s = pair.wait_for_failover(survivor.name)
+    assert recovery_s < TIMING.offline_delay_s
+    assert takeover_s + recovery_s < TIMING.failover_s
+    assert "power_off_asked" not in [event["event"] for event in pair.sim.events.entries]
+    assert pair.operator.status["failures"][lost] == {"": 1}, "a failback must wait, as in other clusters"
+
+
+@pytest.mark.parametrize(("without_link", "survivor"), [("", "n1"), ("n1", "n2"), ("n2", "n1")])
+def test_one_machine_survives_a_cut_link(without_link: str, survivor: str) -> None:
+    pair = Pair()
+    pair.use_outlets()
+    pair.sim.nodes["n1"].unreachable_peers.add("n2")
+    if without_link:
+        pair.sim.cut(without_link)
+    pair.wait_for_failover(survivor)
+    assert not pair.sim.nodes[PEERS[survivor]].powered
+    pair.sim.boot(PEERS[survivor])
+    pair.assert_nothing_moves()
+
+
+def test_short_outage_switches_nothing_off() -> None:
+    pair = Pair()
+    pair.sim.cut("n2")
+    pair.sim.schedule(TIMING.outage_s - 0.1, lambda: pair.sim.heal("n2"))
+    pair.assert_nothing_moves()
+
+
+@pytest.mark.parametrize("has_power", [False, True])
+def test_services_stay_while_the_devices_are_dead(has_power: bool) -> None:
+    pair = Pair()
+    pair.devices.behaviours = ["fails", "hangs"]
+    pair.sim.cut("n2")
+    if not has_power:
+        pair.sim.power_off("n2", "power")
+    pair.assert_nothing_moves()
+    pair.sim.power_off("n2", "power")
+    pair.devices.behaviours = ["works"]
+    pair.wait_for_failover("n1")
+
+
+@pytest.mark.parametrize("has_taken_over", [False, True])
+def test_machine_that_boots_alone_waits_for_its_peer(has_taken_over: bool) -> None:
+    pair = Pair()
+    pair.sim.power_off("n1", "power")
+    if has_taken_over:
+        pair.wait_for_failover("n2")
+    pair.sim.power_off("n2", "power")
+    pair.sim.boot("n1")
+    pair.assert_nothing_moves()
+    pair.bring_back("n2")
+    pair.wait_until(60, lambda: pair.operator.is_running(*SERVICES))
+
+
+def test_loser_returns_and_takes_over_later() -> None:
+    pair = Pair()
+    for lost in ("n1", "n2", "n1"):
+        pair.sim.power_off(lost, "power")
+        pair.wait_for_failover(PEERS[lost])
+        pair.bring_back(lost)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("services", [SERVICES, {"ct:2": "n2"}])
+def test_orderly_reboot_is_not_interrupted(services: dict[str, str], seed: int) -> None:
+    pair = Pair(services, seed)
+    pair.sim.boot_s = 60
+    pair.sim.shut_down("n2", "reboot")
+    pair.wait_undisturbed("n1", lambda: pair.boot_numbers() == [1, 2], 100)
+    assert not pair.sim.machines["n1"].is_alone
+    pair.wait_undisturbed("n1", lambda: pair.operator.is_running(*services))
+
+
+def test_orderly_shutdown_leads_to_a_takeover() -> None:
+    pair = Pair()
+    pair.sim.shut_down("n2", "shutdown")
+    pair.wait_undisturbed("n1", lambda: pair.sim.machines["n1"].is_alone)
+    pair.wait_for_failover("n1")
+
+
+@pytest.mark.parametrize("row", TAKEOVER_ROWS)
+def test_takeover_continues_after_a_crash_of_the_daemon(row: str) -> None:
+    pair = Pair()
+    pair.on_row("n1/takeover", f"takeover.{row}", pair.sim.kill)
+    pair.sim.power_off("n2", "power")
+    pair.wait_for_failover("n1")
+
+
+@pytest.mark.parametrize("row", TAKEOVER_ROWS[3:])
+def test_takeover_continues_after_a_boot_once_it_is_decided(row: str) -> None:
+    pair = Pair()
+    pair.on_row("n1/takeover", f"takeover.{row}", lambda _: pair.sim.power_off("n1", "power"))
+    pair.sim.power_off("n2", "power")
+    pair.wait_until(30, lambda: not pair.sim.nodes["n1"].powered)
+    pair.sim.boot("n1")
+    pair.wait_for_failover("n1")
+
+
+def test_services_are_recovered_although_the_master_forgets_the_confirmation() -> None:
+    pair = Pair()
+    pair.use_outlets()
+    pair.sim.cut("n2")
+    pair.wait_until(30, lambda: bool(pair.sim.store[COMMANDS].value))
+    pair.wait_until(30, lambda: not pair.sim.store[COMMANDS].value.get("queue"))
+    pair.sim.kill(pair.get_daemon("n1", "crm"))
+    pair.wait_for_failover("n1")
+
+
+@pytest.mark.parametrize("is_bmc", [True, False])
+def test_takeover_follows_a_power_off_by_the_master_only_if_already_off_counts(is_bmc: bool) -> None:
+    pair = Pair()
+    if not is_bmc:
+        pair.use_outlets()
+    master = pair.operator.find_master()
+    pair.operator.give_command(f"fence {PEERS[master]}")
+    pair.wait_until(30, lambda: not pair.sim.nodes[PEERS[master]].powered)
+    if is_bmc:
+        pair.wait_for_failover(master)
+    else:
+        pair.assert_nothing_moves()
+
+
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_survivor_promotes_only_a_current_replica(is_outdated: bool) -> None:
+    pair, sid, name = Pair(), "disk:db", "mirror:r0"
+    pair.sim.replicas.add_mirror(name, "n1", "n2")
+    pair.operator.configure(sid, Resource("n1", config={"device": name}))
+    pair.wait_until(60, lambda: pair.operator.is_running(sid) and not pair.sim.replicas.find_problem())
+    pair.sim.replicas.mirrors[name].is_cut = is_outdated
+    pair.sim.run(10)
+    pair.sim.power_off("n1", "power")
+    pair.wait_for_failover("n2")
+    pair.sim.run(20)
+    assert pair.operator.find_nodes(sid) == ([] if is_outdated else ["n2"])
+
+
+def test_takeover_without_a_verified_power_off_is_noticed() -> None:
+    row = TAKEOVER.copy_row("takeover.held.continue", do=())
+    pair = Pair(tables={**TABLES, "takeover": TAKEOVER.replace_rows({row.id: row})})
+    pair.sim.cut("n2")
+    with pytest.raises(ViolationError, match=TRUE_CONFIRMATION.name):
+        pair.sim.run(60)
+
+
+@pytest.mark.parametrize("kinds", [(), ("power", "cut", "partition", "shutdown", "replica_link")])
+@pytest.mark.parametrize("seed", range(4))
+def test_pair_converges_after_random_faults(seed: int, kinds: tuple[str, ...]) -> None:
+    FaultRun(seed, assign_round_robin(4, 2), 60, fault_kinds=kinds, pair=True).run()
