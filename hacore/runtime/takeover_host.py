@@ -199,6 +199,7 @@ class TakeoverHost:
             self._steps[step.action]()
         except (HacoreError, OSError) as problem:
             self._report_once(str(problem))
+            time.sleep(ROUND_S)  # the table may try again in the same round
             return False
         return True
 
