@@ -99,10 +99,8 @@ COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, 
 LOCAL_DIRECTORY = Path("hacore-cluster")
 
 HELP = """\b
-Keeps services running when nodes of a Linux cluster fail.
-DIR is the cluster's directory (default: $HACORE_DIR or /etc/hacore).
-`hacore COMMAND --help` has examples. For the Tab key: `hacore completion -h`.
-Exit codes: 0 done; 1 failed, for the reason printed; 2 usage error.
+Keeps services running when nodes fail. Exit codes: 0 done, 1 failed, 2 usage.
+DIR defaults to $HACORE_DIR or /etc/hacore. Tab key: `hacore completion -h`.
 """
 
 
@@ -142,6 +140,10 @@ class LazyGroup(click.Group):
 
             ctx.fail(f"No such command '{args[0]}'; {suggest_command(ctx, args)}")
         return super().resolve_command(ctx, args)
+
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the text without a blank line before it."""
+        formatter.write_text(HELP)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands only: the usage line and the text above it already explain the options."""

@@ -62,7 +62,7 @@ def _decide(directory: Path, address: str, report: Report) -> None:
     if wait_until(lambda: etcd_member.has_quorum(directory, address), ELECTION_S, POLL_INTERVAL_S):
         if etcd_member.is_only_voter(address):
             return
-        raise RefusedError("the store has a quorum; to replace a lost machine, see `hacore join --help`")
+        raise RefusedError("the store has a quorum; for a lost machine or a failed service, see `hacore status`")
     members = etcd_member.ask_for_members(address)
     if not (own := etcd_member.find_member(members, address)) or own.is_learner:
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")

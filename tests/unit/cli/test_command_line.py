@@ -39,7 +39,7 @@ def test_help(words: tuple[str, ...]) -> None:
 def test_list_has_every_command_that_an_operator_may_need() -> None:
     text = CliRunner().invoke(main, ["--help"]).stdout
     shown = {line.split()[0] for line in text.splitlines() if line.startswith("  ") and line.strip()}
-    assert set(COMMANDS) - shown == {"node", "relay", "completion", "tables"}  # for systemd, shells and developers
+    assert set(COMMANDS) - shown == {"node", "relay", "takeover", "completion", "tables"}  # not for operators
     assert "`hacore completion -h`" in text
 
 
