@@ -17,6 +17,7 @@ from hacore.api.store_access import describe_service
 from hacore.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.documents.schema import (
     MEMBERS,
+    PAIR_SIZE,
     STATIC_STATS,
     Capacity,
     Settings,
@@ -32,7 +33,6 @@ from hacore.protocol.requests import Document, Snapshot
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
 NO_ROOM = "too little memory is free"
-PAIR_SIZE = 2
 ASSUMED_CPUS = 16
 """Per node. The file does not state them, because they limit nothing."""
 

@@ -29,7 +29,7 @@ from hacore.cli.api_calls import open_cluster
 from hacore.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.cli.output import format_columns, print_answer, print_json
 from hacore.cli.status_commands import print_warnings
-from hacore.documents.schema import check_node
+from hacore.documents.schema import PAIR_SIZE, check_node
 from hacore.drivers.watchdogs.watchdog_info import WatchdogInfo
 from hacore.errors import StoreError
 from hacore.linux.own_process import handle_signals
@@ -276,7 +276,6 @@ def create(
         raise click.UsageError("give either --witness or --pair")
     if pair_file or any(address for _, address in nodes):
         with needs_extra("tls"):
-            from hacore.api.setup import PAIR_SIZE
             from hacore.api.setup.create import create_first_node
         if len(nodes) == PAIR_SIZE and not (witness or pair_file):
             raise click.ClickException(

@@ -73,6 +73,7 @@ PEERS = "peers/"
 """Begins the keys of the documents by which nodes reach each other: see hacore.runtime.lease_messages."""
 SECRET_KEY = f"{PEERS}key"
 """The document with the key of their messages. Only the user of the daemons may read it."""
+PAIR_SIZE = 2
 PAIR_KEY = f"{PEERS}pair"
 """This document exists in a cluster of only two machines: see hacore.protocol.tables.takeover_table."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"

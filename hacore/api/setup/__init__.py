@@ -21,7 +21,7 @@ from hacore.config.directory import POLL_INTERVAL_S
 from hacore.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.config.template import format_config, write_config
-from hacore.documents.schema import RESOURCES, SETTINGS
+from hacore.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.watchdogs import watchdog_info
 from hacore.drivers.watchdogs.watchdog_device import choose_default, is_trusted
@@ -77,7 +77,6 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
 Report: TypeAlias = Callable[[str], object]
 
 START_TIMEOUT_S = 120.0
-PAIR_SIZE = 2
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
 ABOUT_OTHER_MACHINES = {

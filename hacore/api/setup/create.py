@@ -13,7 +13,6 @@ from hacore.api.cluster import Cluster
 from hacore.api.cluster_file import read_cluster_file
 from hacore.api.members import check_node_names, create_cluster
 from hacore.api.setup import (
-    PAIR_SIZE,
     CommonSettings,
     Report,
     Setup,
@@ -32,7 +31,7 @@ from hacore.config.credentials import (
 from hacore.config.directory import check_timing_names, read_members, timing_of
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import PAIR_KEY, Settings, dump
+from hacore.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
 from hacore.drivers.fence_agents import PowerError, query_status
 from hacore.errors import InvalidInputError, RefusedError
 from hacore.linux.clock import now_s
