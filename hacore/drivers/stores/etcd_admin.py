@@ -174,7 +174,7 @@ def read_known_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) ->
     """Return the list that an etcd member shows to its peers, also without a quorum; empty if it does not answer."""
     gateway = Gateway((peer_url,), timeout_s, tls=tls, login=None, probe={}, adaptive=None)
     with closing(gateway), suppress(NoAnswerError, StoreError, ValueError):
-        listed = json.loads(gateway.fetch(gateway.endpoints[0], "/members").text)
+        listed = json.loads(gateway.fetch(gateway.endpoints[0], "/members"))
         return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
     return []
 
