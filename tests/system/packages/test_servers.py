@@ -141,8 +141,8 @@ def test_units_around_a_service(cluster: Cluster) -> None:
 
 
 def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> None:
-    # journald finds the unit of a line only while its writer lives.
+    # journald finds the unit of a line only while its writer lives, so the shell itself writes.
     wait = "until journalctl --unit=hacore --grep=r0.third > /dev/null; do sleep 0.2; done"
-    script = f"printf 'drbd:r0 %s\\n' first second third | systemd-cat timeout 60 sh -c 'cat; {wait}'"
+    script = f"systemd-cat timeout 60 sh -c 'for word in first second third; do echo drbd:r0 $word; done; {wait}'"
     cluster.a.run_ok(f"echo $$ > /sys/fs/cgroup/system.slice/hacore.service/cgroup.procs; {script}; journalctl --sync")
     assert re.findall(r"drbd:r0 (\w+)", cluster.a.run_ok("hacore logs drbd:r0 --lines 2")) == ["second", "third"]
