@@ -88,10 +88,10 @@ class LabMachine(Machine):
         prepare = _INSTALL_HACORE + prepare
         super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
 
-    def boot(self) -> None:
+    def boot(self, target: str = "multi-user.target") -> None:
         if self._command_prefix:
             subprocess.run([*self._command_prefix, "sh", "-ec", _RESET_NETWORK], check=True)
-        super().boot()
+        super().boot(target)
 
     def write(self, path: str, text: str) -> None:
         self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")
