@@ -276,6 +276,14 @@ def install_authority(directory: Path, node: str, archive: bytes) -> None:
             replace_private(home / name, content)
 
 
+def pack_installed(directory: Path) -> bytes:
+    """Return an archive of the files that this machine and its etcd member use. Raises OSError."""
+    own = (*PASSWORDS, "ca.pem", "client.pem", "client.key", *(f"authority/{name}" for name in AUTHORITY_FILES))
+    owners = {directory.absolute() / name: "root" for name in own}
+    owners |= {ETCD_DIRECTORY / name: "etcd" for name in ("ca.pem", "member.pem", "member.key")}
+    return _pack([ArchivedFile(path, path.read_bytes(), owner) for path, owner in owners.items()], datetime.now(UTC))
+
+
 def has_same_passwords(directory: Path, archive: bytes) -> bool:
     """Whether the archive belongs to the same cluster as the installed files. Certificates may have been replaced."""
     contents = {directory / Path(entry.name).name: content for entry, content in _unpack(archive)}

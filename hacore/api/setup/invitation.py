@@ -11,7 +11,13 @@ from pathlib import Path
 import msgspec
 
 from hacore.api.setup import CommonSettings
-from hacore.config.credentials import create_credentials, has_authority, read_addresses, read_root_password
+from hacore.config.credentials import (
+    create_credentials,
+    has_authority,
+    pack_installed,
+    read_addresses,
+    read_root_password,
+)
 from hacore.config.directory import read_documents, read_members
 from hacore.config.machine import load_config
 from hacore.config.store_backends import EtcdBackend
@@ -66,7 +72,10 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
 def invite_itself(directory: Path) -> Invitation | None:
     """Return an invitation for this machine; None unless it has an etcd member, and the authority."""
     name = read_setting("ETCD_NAME")
-    return invite(directory, name, find_addresses()) if name and has_authority(directory) else None
+    if not (name and has_authority(directory)):
+        return None
+    # After an interruption between a new certificate and its key, the machine could not invite itself again.
+    return msgspec.structs.replace(invite(directory, name, find_addresses()), archive=pack_installed(directory))
 
 
 def list_machines(directory: Path) -> dict[str, list[str]]:
