@@ -169,17 +169,17 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
     report("running the doctor")
     if failures := [f"{found.text}; {found.fix}" for found in run_checks(directory) if found.level == "fail"]:
         raise RefusedError(f"{'. '.join(failures)}. Then repeat this command")
-    return start_daemons(directory, etcd_members, report)
+    start_daemons(directory, report)
+    return summarise(directory, etcd_members)
 
 
-def start_daemons(directory: Path, etcd_members: list[str], report: Report) -> Setup:
+def start_daemons(directory: Path, report: Report) -> None:
     """Start this machine's node without any checks, and wait until it is online. Raises OperationFailedError."""
     config = load_config(directory)
     report("starting hacore")
     start_unit("hacore")
     if not wait_until(lambda: has_joined(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
-    return summarise(directory, etcd_members)
 
 
 def summarise(directory: Path, etcd_members: list[str]) -> Setup:

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import compress
 from pathlib import Path
 
 from hacore.api.setup import START_TIMEOUT_S, Report, Setup, check_system, start_daemons, summarise
+from hacore.api.store_access import connect_store, read
 from hacore.config.directory import POLL_INTERVAL_S
 from hacore.config.machine import load_config, state_path
+from hacore.documents.schema import commands_of, status_of
 from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdMember
-from hacore.errors import OperationFailedError, RefusedError
+from hacore.errors import OperationFailedError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
 from hacore.linux.systemd_units import control_unit
 from hacore.runtime import etcd_member
@@ -52,7 +55,20 @@ def recover_store(directory: Path, report: Report = lambda _: None) -> Setup:
         if not wait_until(advance, START_TIMEOUT_S, POLL_INTERVAL_S):
             raise OperationFailedError("etcd does not continue alone; see `journalctl -u etcd`, then try again")
     voters = [etcd_member.read_setting("ETCD_NAME")]
-    return start_daemons(directory, voters, report) if load_config(directory).node else summarise(directory, voters)
+    if load_config(directory).node:
+        start_daemons(directory, report)
+        report("waiting for the master")
+        if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
+            raise OperationFailedError("the store works, but no master has fenced the other nodes; see `hacore status`")
+    return summarise(directory, voters)
+
+
+def _has_master_followed(directory: Path) -> bool:
+    """Whether a master has processed the confirmations. Until then, the states are those before the loss."""
+    with suppress(StoreError), connect_store(directory) as store:
+        snapshot = read(store)
+        return not commands_of(snapshot).queue and "fence" not in status_of(snapshot).nodes.values()
+    return False
 
 
 def _decide(directory: Path, address: str, report: Report) -> None:
