@@ -22,7 +22,7 @@ from hacore.api.store_checks import check_corosync, check_document_sizes, check_
 from hacore.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT
-from hacore.documents.schema import Settings, dump, members_of, resources_of, settings_of
+from hacore.documents.schema import PAIR_KEY, Settings, dump, members_of, resources_of, settings_of
 from hacore.drivers.services import ServiceError
 from hacore.drivers.services.local_host import open_service
 from hacore.drivers.services.starters import check_machine
@@ -232,7 +232,8 @@ def _check_timing(directory: Path, view: ClusterView, took_s: float) -> Iterator
     """Compare a valid timing with the store and the clock. ``took_s``: the latency of a write."""
     if view.invalid_timing:
         return
-    yield ok("timing", f"safe; a failover takes at most {view.timing.failover_with_master_s:.1f} s")
+    text = f"safe; a failover takes at most {view.timing.failover_with_master_s:.1f} s"
+    yield ok("timing", f"{text} after the takeover" if view.snapshot[PAIR_KEY].value else text)
     yield _check_latency(directory, took_s, view.timing)
     yield from check_corosync(directory)
     yield from check_pmxcfs_group(directory)

@@ -226,7 +226,7 @@ class TakeoverHost:
             for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
                 if not isinstance(store.transact({}, {key: value}), Committed):
                     raise StoreError(f"the forced etcd member has not confirmed the write of {key}")
-            record_command(store, "recover", self._node)
+            record_command(store, "a takeover of the store, with all other machines off", self._node)
 
     def _rejoin(self) -> None:
         peer_url = etcd_member.format_url(_find_peer_address(self._directory), etcd_member.CLIENT_PORT)
