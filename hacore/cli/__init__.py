@@ -99,8 +99,8 @@ COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, 
 LOCAL_DIRECTORY = Path("hacore-cluster")
 
 HELP = """\b
-Keeps services running when nodes fail. Exit codes: 0 done, 1 failed, 2 usage.
-DIR defaults to $HACORE_DIR or /etc/hacore. Tab key: `hacore completion -h`.
+Keeps services running when nodes fail. DIR: $HACORE_DIR, or /etc/hacore.
+Tab key: `hacore completion -h`. Exit codes: 0 done; 1 failed; 2 usage error.
 """
 
 

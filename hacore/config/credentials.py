@@ -315,7 +315,8 @@ def _load_authority(path: Path, now: datetime) -> CertificateAuthority:
     try:
         return CertificateAuthority.from_pem(path.read_bytes())
     except (ValueError, TypeError) as problem:
-        raise InvalidInputError(f"{path} has no certificate authority ({problem}); copy it from another node") from None
+        advice = "copy it from another node, or restore it from a backup"
+        raise InvalidInputError(f"{path} has no certificate authority ({problem}); {advice}") from None
 
 
 def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: datetime) -> CertificateAuthority:
