@@ -40,11 +40,12 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     (_, (recover,)), join = read_steps(HOWTO / "lost-majority.md")
     assert "gamma" not in cluster.find_web_service()
     assert "has a quorum" in cluster.run("gamma", recover).stderr
-    cluster.net.isolate(2)
+    # With a partition, the shared kernel could deliver the change after its senders have gone.
+    cluster.run_ok("gamma", "systemctl stop etcd")
     cluster.run_ok("alpha", "until hacore set proc:web --comment missed; do sleep 1; done")
     cluster.destroy("alpha")
     cluster.run("beta", "systemctl stop etcd")
-    cluster.net.heal()
+    cluster.run_ok("gamma", "systemctl start --no-block etcd")
     assert "beta still answers" in cluster.run("gamma", recover).stderr
     cluster.destroy("beta")
     for command in ("status", "doctor"):
