@@ -5,7 +5,7 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 
 THEORY = """
 A *pair* is a cluster of two machines, each with a member of etcd and a device that switches the other one off. The
@@ -84,10 +84,6 @@ def _step_rows(state: str, action: Action, target: str) -> tuple[Row, ...]:
     )
 
 
-def _watching_row(name: str, guard: Guard, *actions: Action, why: str = "") -> Row:
-    return Row(f"takeover.watching.{name}", "watching", guard, "watching", do=actions, ends_round=True, why=why)
-
-
 TAKEOVER = Table(
     "takeover",
     THEORY,
@@ -102,12 +98,34 @@ TAKEOVER = Table(
     ),
     (
         Row("takeover.watching.force", "watching", DECISION_RECORDED, "forced", do=(FORCE_MEMBER,)),
-        _watching_row("release", MEMBER_HELD, RELEASE_MEMBER, why="a takeover is complete, or was given up"),
-        _watching_row("current", MEMBER_CONFIRMS, NOTE_CURRENT),
-        _watching_row("rejoin", MEMBER_EXCLUDED & ~MEMBER_CURRENT, REJOIN_STORE),
-        _watching_row("maybe_old", ~MEMBER_CURRENT, why="the peer may have continued without this machine"),
+        Row(
+            "takeover.watching.release",
+            "watching",
+            MEMBER_HELD,
+            "watching",
+            do=(RELEASE_MEMBER,),
+            ends_round=True,
+            why="a takeover is complete, or was given up",
+        ),
+        Row("takeover.watching.current", "watching", MEMBER_CONFIRMS, "watching", do=(NOTE_CURRENT,), ends_round=True),
+        Row(
+            "takeover.watching.rejoin",
+            "watching",
+            MEMBER_EXCLUDED & ~MEMBER_CURRENT,
+            "watching",
+            do=(REJOIN_STORE,),
+            ends_round=True,
+        ),
+        Row(
+            "takeover.watching.maybe_old",
+            "watching",
+            ~MEMBER_CURRENT,
+            "watching",
+            ends_round=True,
+            why="the peer may have continued without this machine",
+        ),
         Row("takeover.watching.suspect", "watching", PEER_SILENT & MEMBER_RUNS & TAKEOVER_ARMED, "suspecting"),
-        _watching_row("wait", ALWAYS),
+        Row("takeover.watching.wait", "watching", ALWAYS, "watching", ends_round=True),
         Row(
             "takeover.suspecting.hold",
             "suspecting",
