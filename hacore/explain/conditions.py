@@ -441,7 +441,7 @@ def _check_authority(view: ClusterView) -> Iterator[Condition]:
         problem = f"{node} is the only node with the certificate authority, which joins and renewals need"
         remedy = (
             f"{_IF_OWN_ETCD}, run `hacore join root@{node}` on another node, even one that has joined; "
-            "otherwise copy the directory `authority`, which is beside hacore.toml, to another node"
+            "otherwise copy the directory `authority`, which is next to hacore.toml, to another node"
         )
         yield Condition(WarningCode.AUTHORITY_SINGLE_COPY, node, problem, remedy)
 
