@@ -22,6 +22,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import can_abort_connections
+from hacore.linux.systemd_units import is_active
 from hacore.protocol.durations import Timing
 from hacore.reports.collectors import MIN_FREE_MIB
 
@@ -191,8 +192,7 @@ def check_takeover_unit(directory: Path) -> Iterator[Finding]:
     """On a machine of a pair, check that the unit runs which takes over and rejoins."""
     if not load_config(directory).is_pair:
         return
-    ask = ["systemctl", "is-active", "hacore-takeover"]
-    if SYSTEMD_DIR.exists() and subprocess.run(ask, capture_output=True, check=False).returncode == 0:
+    if SYSTEMD_DIR.exists() and is_active("hacore-takeover"):
         yield ok("takeover", "hacore-takeover.service is active")
     else:
         text = "hacore-takeover.service is not active, so this machine neither takes over nor rejoins by itself"
