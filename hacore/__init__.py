@@ -20,6 +20,7 @@ Serves operators.
     explain      what is wrong now, what has happened, and why; a node loads only the part that records the history
     api          everything that an operator can do with a cluster
     web          the status page and the metrics server
+    importing    translates the configuration of Pacemaker or Proxmox VE HA into a cluster file
     cli          the ``hacore`` command: parses, calls the API, and prints
 
 Only serves to try and test; no node loads it.
