@@ -5,6 +5,7 @@ The module of a subcommand is imported only when the subcommand is used, so that
 
 from __future__ import annotations
 
+from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,8 +23,12 @@ class LazyCommand(NamedTuple):
     location: str
     """In this package, as ``module:name``."""
     summary: str = ""
-    """Its line in `hacore --help`, which must equal its ``short_help``."""
+    """Its line in `hacore --help`, which must equal its ``short_help`` unless its neighbours share the line."""
 
+
+_RUN = "Start a service, or stop it within a given time."
+_ARM = "Release all watchdogs for work on the network; undo that."
+_BACKUP = "Save the cluster in a file; rebuild it from that file."
 
 SECTIONS = {
     "Services": {
@@ -31,9 +36,9 @@ SECTIONS = {
         "set": LazyCommand("service_commands:change", "Change a service's configuration or requested state."),
         "migrate": LazyCommand("control_commands:migrate", "Move a service to another node, live if possible."),
         "relocate": LazyCommand("control_commands:relocate", "Stop a service and start it on another node."),
-        "start": LazyCommand("service_commands:start", "Start a stopped service."),
+        "start": LazyCommand("service_commands:start", _RUN),
+        "stop": LazyCommand("service_commands:stop", _RUN),
         "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
-        "stop": LazyCommand("service_commands:stop", "Stop a service within a given time."),
         "remove": LazyCommand("service_commands:remove", "Take a service out of management."),
         "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
         "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
@@ -51,8 +56,8 @@ SECTIONS = {
         "settings": LazyCommand("cluster_commands:settings", "Show or change the cluster's settings."),
         "timing": LazyCommand("cluster_commands:timing", "Show timeouts and how long a failover takes."),
         "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices; fence a node."),
-        "disarm": LazyCommand("control_commands:disarm", "Release all watchdogs, for work on the network."),
-        "arm": LazyCommand("control_commands:arm", "Arm the cluster again after a disarm."),
+        "disarm": LazyCommand("control_commands:disarm", _ARM),
+        "arm": LazyCommand("control_commands:arm", _ARM),
         "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
         "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
         "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
@@ -72,8 +77,8 @@ SECTIONS = {
         "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
         "doctor": LazyCommand("status_commands:doctor", "Check whether this machine is ready to be a node."),
         "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
-        "backup": LazyCommand("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
-        "restore": LazyCommand("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
+        "backup": LazyCommand("recovery_commands:backup", _BACKUP),
+        "restore": LazyCommand("recovery_commands:restore", _BACKUP),
     },
     "Try, test and verify": {
         "local": LazyCommand("local_commands:local", "Run a demo or a whole cluster on this machine."),
@@ -154,7 +159,8 @@ class LazyGroup(click.Group):
         for title, commands in SECTIONS.items():
             formatter.write_heading(title)
             with formatter.indentation():
-                formatter.write_dl([(name, command.summary) for name, command in commands.items()])
+                lines = groupby(commands, lambda name: COMMANDS[name].summary)
+                formatter.write_dl([(", ".join(names), summary) for summary, names in lines])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
