@@ -21,11 +21,12 @@ from msgspec.structs import fields
 
 from hacore.api.arguments import convert_argument
 from hacore.config.directory import TIMING_NAMES
-from hacore.documents.checks import Check, validate_checks
+from hacore.documents.checks import Check, validate_checks, validate_member_lists
 from hacore.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     CLUSTER_SETTINGS,
+    MEMBER_LISTS,
     SERVICE_SETTINGS,
     FenceDevice,
     Resource,
@@ -40,7 +41,7 @@ from hacore.drivers.stores.encoding import encode_value
 from hacore.errors import HacoreError, InvalidInputError
 from hacore.protocol.requests import JSON
 
-SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health")
+SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS)
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 FORMER_SERVICE_KEYS = ("reset_if_fenced",)
 """Keys of version 0.1.0 that are read, but not exported."""
@@ -204,6 +205,7 @@ def _parse_service(sid: str, entry: JSON) -> Resource:
         check_sid(sid)
         resource = msgspec.convert({"node": "", **table}, Resource)
         validate_checks(sid, resource)
+        validate_member_lists(sid, resource)
     with locate("services", sid, "config"):
         validate(sid, resource.config)
     return resource

@@ -33,7 +33,7 @@ from hacore.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.config.directory import timing_of
 from hacore.config.machine import load_config, state_path
-from hacore.documents.checks import KINDS, validate_checks
+from hacore.documents.checks import KINDS, validate_checks, validate_member_lists
 from hacore.documents.node_reports import describe_doubtful_start, sizes_of
 from hacore.documents.redaction import find_masks, mask_secrets, refuse_masks
 from hacore.documents.rules import (
@@ -48,6 +48,7 @@ from hacore.documents.rules import (
 )
 from hacore.documents.schema import (
     ADMITTED,
+    MEMBER_LISTS,
     MEMBERS,
     RESOURCES,
     RULES,
@@ -209,7 +210,7 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 
 _TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (*SERVICE_SETTINGS, *_TYPE_SETTINGS, "settings", "secrets", "health", "member_health")
+_OPTION_NAMES = (*SERVICE_SETTINGS, *_TYPE_SETTINGS, *MEMBER_LISTS, "settings", "secrets", "health", "member_health")
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
@@ -231,9 +232,15 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
         if "if_isolated" in options:
             changed["reset_if_fenced"] = False  # it would outrank the new value
-        return msgspec.convert({**dump(resource), **options, **changed}, Resource)
+        return msgspec.convert({**dump(_drop_former_members(resource, config)), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _drop_former_members(resource: Resource, config: dict[str, JSON]) -> Resource:
+    """Return the resource without the optional and stopped members that the new configuration lacks."""
+    names = {part.partition(":")[2] for part in replace(resource, config=config).part_ids()}
+    return replace(resource, **{key: [it for it in getattr(resource, key) if it in names] for key in MEMBER_LISTS})
 
 
 def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:
@@ -268,6 +275,8 @@ def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: 
             raise InvalidInputError(str(problem)) from None
     if is_new or (new.health, new.member_health) != (resource.health, resource.member_health):
         validate_checks(sid, new)
+    if any(getattr(new, key) != getattr(resource, key) for key in ("config", *MEMBER_LISTS)):
+        validate_member_lists(sid, new)
     return new
 
 

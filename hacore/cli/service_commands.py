@@ -41,6 +41,12 @@ def _parse_value(value: str) -> Any:
         return value
 
 
+def _parse_member_names(_: click.Context, __: click.Parameter, text: str | None) -> list[str] | None:
+    if text is None:
+        return None
+    return [member.rpartition(":")[2] for member in text.replace(",", " ").split()]
+
+
 def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the option for a setting of services. Its value is None unless it is given."""
     setting, flag = declared.setting, declared.name.replace("_", "-")
@@ -63,6 +69,12 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         metavar="SERVICE,...",
         callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
         help="All members, in start order (groups only).",
+    ),
+    click.option(
+        "--optional-members",
+        metavar="NAME,...",
+        callback=_parse_member_names,
+        help='All members whose failure or stop leaves the others running; "" for none (groups only).',
     ),
     click.option(
         "--set",
@@ -300,7 +312,7 @@ def config(only: str, as_json: bool) -> None:
     for sid, fields in resources.items():
         settings = fields.pop("config")
         click.echo(sid)
-        shown = {name: value for name, value in fields.items() if value != {}} | settings
+        shown = {name: value for name, value in fields.items() if value not in ({}, [])} | settings
         rows = [("", name, format_value(value)) for name, value in shown.items() if value != ""]
         click.echo("\n".join(format_columns(rows)))
     if not resources:

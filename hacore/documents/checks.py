@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from hacore.documents.schema import Resource
+from hacore.documents.schema import MEMBER_LISTS, Resource
 from hacore.errors import InvalidInputError
 from hacore.protocol.durations import MAX_VALUE
 from hacore.protocol.requests import Health
@@ -78,12 +78,30 @@ def validate_checks(sid: str, resource: Resource) -> None:
     """Raise InvalidInputError if a health check of the service is invalid, or belongs to no member."""
     if resource.health:
         parse_check(resource.health, f"the health check of {sid}")
-    names = [member.partition(":")[2] for member in resource.part_ids()]
     for name, settings in resource.member_health.items():
-        if name not in names:
-            known = ", ".join(names) or "none"
-            raise InvalidInputError(f"{sid} has no member {name!r}; its members: {known}")
+        get_part_id(sid, resource, name)
         parse_check(settings, f"the health check of {name} in {sid}")
+
+
+def get_part_id(sid: str, resource: Resource, name: str) -> str:
+    """Return the id of the group's member with this name. Raises InvalidInputError."""
+    ids = {part.partition(":")[2]: part for part in resource.part_ids()}
+    if name not in ids:
+        known = ", ".join(ids) or "none"
+        raise InvalidInputError(f"{sid} has no member {name!r}; its members: {known}")
+    return ids[name]
+
+
+def validate_member_lists(sid: str, resource: Resource) -> None:
+    """Raise InvalidInputError if an optional or stopped member does not exist, or no required member would run."""
+    optional, stopped = ({get_part_id(sid, resource, name) for name in getattr(resource, key)} for key in MEMBER_LISTS)
+    required = [part for part in resource.part_ids() if part not in optional]
+    if optional and not required:
+        raise InvalidInputError(f"{sid} needs a member that is not optional, by which hacore judges whether it runs")
+    if stopped and required[0] in stopped:
+        raise InvalidInputError(
+            f"{sid} cannot run without its first required member, {required[0]}; to stop all, run `hacore stop {sid}`"
+        )
 
 
 def is_ready(health: Mapping[str, Health]) -> bool:

@@ -221,11 +221,17 @@ class ServiceConfig(msgspec.Struct):
     They are not in ``config``, because a node of version 0.1.0 would refuse to start the service."""
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
+    optional_members: list[str] = []
+    """The names of the group's members whose failure or stop leaves all other members running."""
+    stopped_members: list[str] = []
+    """The names of the members that must not run. Unless such a member is optional, neither do those after it."""
 
 
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
 """The settings that services of all types have, by name."""
 _SERVICE_LIMITS = _list_limits(SERVICE_SETTINGS)
+MEMBER_LISTS = ("optional_members", "stopped_members")
+"""The settings of groups that are lists of their members' names."""
 
 
 class Resource(ServiceConfig, omit_defaults=True):

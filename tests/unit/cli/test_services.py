@@ -317,6 +317,8 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "lock": "",
         "health": {},
         "member_health": {},
+        "optional_members": [],
+        "stopped_members": [],
     }
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)
