@@ -112,9 +112,12 @@ class CrashWindow:
     def counts_any_exit(self, now_s: float) -> bool:
         return any(self._list_counted(sid, now_s) for sid in self._expiries_s)
 
-    def is_looping(self, sid: str, now_s: float) -> bool:
+    def is_looping(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
         """Whether the service's next exit reaches ``crash_limit``."""
-        return len(self._list_counted(sid, now_s)) + 1 >= self._timing.crash_limit
+        return len(self._list_counted(sid, now_s)) + 1 >= self._get_limit(sid, duties)
+
+    def _get_limit(self, sid: str, duties: NodeDuties) -> int:
+        return duties.resource_or_default(sid).crash_limit or self._timing.crash_limit
 
     def _list_counted(self, sid: str, now_s: float) -> list[float]:
         return [expiry_s for expiry_s in self._expiries_s.get(sid, ()) if now_s < expiry_s]
@@ -122,7 +125,7 @@ class CrashWindow:
     def record_start(self, sid: str, round_start_s: float) -> None:
         self._spawned_s[sid] = round_start_s
 
-    def record_outcome(self, job: Job, outcome: Outcome, now_s: float) -> bool:
+    def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> bool:
         """Count an unexpected exit if the job has found one, and return whether it has."""
         was_restored = job.purpose is Purpose.UPKEEP and outcome.started
         restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
@@ -131,7 +134,7 @@ class CrashWindow:
             self._leave_out_worker(job.sid, now_s)
         has_crashed = (found_down or restarted) and job.sid in self.watched
         if has_crashed:
-            self._count_exit(job, outcome, now_s)
+            self._count_exit(job, outcome, self._get_limit(job.sid, duties), now_s)
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
         if is_own_stop or outcome.busy:  # a backup removes its lock before it starts the service again
             self.watched.discard(job.sid)
@@ -144,9 +147,9 @@ class CrashWindow:
         if sid in self._expiries_s:
             self._expiries_s[sid] = [expiry_s + now_s - self._spawned_s[sid] for expiry_s in self._expiries_s[sid]]
 
-    def _count_exit(self, job: Job, outcome: Outcome, now_s: float) -> None:
+    def _count_exit(self, job: Job, outcome: Outcome, limit: int, now_s: float) -> None:
         """Count an exit, or begin again after the one that has reached the limit."""
-        expiry_s = now_s + self._timing.crash_window_s + (self._timing.crash_limit - 1) * outcome.detection_s
+        expiry_s = now_s + self._timing.crash_window_s + (limit - 1) * outcome.detection_s
         self._expiries_s[job.sid] = [] if job.crash_looping else [*self._list_counted(job.sid, now_s), expiry_s]
 
     def forget_all(self) -> None:
@@ -287,7 +290,7 @@ class JobQueue:
             self.changes.record_lock(outcome, duties)
             self.retries.record_outcome(outcome, now_s)
             self.start_gate.record_outcome(job, outcome, duties)
-            if self.crashes.record_outcome(job, outcome, now_s):
+            if self.crashes.record_outcome(job, outcome, duties, now_s):
                 self.changes.exits[job.sid] += 1
                 if outcome.failed_member:
                     self.changes.exits[member_key(job.sid, outcome.failed_member)] += 1
@@ -429,7 +432,7 @@ class JobQueue:
         if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
             return None
         tries = len(self.retries.failed_starts_s.get(record.request_id, ()))
-        looping = self.crashes.is_looping(sid, now_s)
+        looping = self.crashes.is_looping(sid, duties, now_s)
         job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart, crash_looping=looping)
         if job and job.state == "watch" and sid not in self.crashes.watched:
             return replace(job, is_exit_expected=True, crash_looping=False)

@@ -23,7 +23,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
-from itertools import pairwise
+from itertools import pairwise, product
 from math import inf
 from typing import Any, Literal, TypeAlias
 
@@ -82,9 +82,13 @@ class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type"
     affinity: Literal["positive", "negative"]
     disable: bool = False
     comment: str = ""
+    strict: bool = True
+    """False lets the services of a negative rule share a node if no other one can take them."""
 
     def __post_init__(self) -> None:
         _check_resources(self.resources)
+        if self.affinity == "positive" and not self.strict:
+            raise InvalidInputError("a positive rule is always strict; remove `strict`")
 
 
 class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defaults=True):
@@ -93,13 +97,16 @@ class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defau
     resources: list[str]
     after: list[str]
     timeout_s: float = 300.0
-    """After this wait the services start anyway."""
+    """After this wait the services start anyway. With ``restart``: how long a planned stop waits for theirs."""
     strict: bool = False
     """Whether they wait without a time limit."""
     disable: bool = False
     comment: str = ""
+    restart: bool = False
+    """Whether they also stop and restart with those in ``after``. Implies ``strict``."""
 
     def __post_init__(self) -> None:
+        self.strict = self.strict or self.restart  # stored, so that version 0.1.0 at least keeps the order of starts
         _check_resources(self.resources)
         _check_resources(self.after)
         if not 0 <= self.timeout_s < inf:
@@ -195,17 +202,26 @@ def describe_rule(rule: Rule) -> str:
     """Describe a rule in one line, such as ``vm:1 vm:2 apart``."""
     services = " ".join(rule.resources)
     if isinstance(rule, StartOrder):
-        return f"{services} after {' '.join(rule.after)}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
+        return _describe_order(rule)
     if isinstance(rule, NodeCheck):
         target = rule.check.command or rule.check.http or rule.check.tcp
         return f"{services} where `{target}` passes"
     if isinstance(rule, ResourceAffinity):
-        return f"{services} together" if rule.affinity == "positive" else f"{services} apart"
+        apart = "apart" if rule.strict else "apart if possible"
+        return f"{services} together" if rule.affinity == "positive" else f"{services} {apart}"
     if isinstance(rule, NodeAvoidance):
         adverb = "never" if rule.strict else "preferably not"
         return f"{services} {adverb} on {' '.join(rule.nodes)}"
     nodes = " ".join(f"{node}={priority}" for node, priority in sorted(rule.nodes.items()))
     return f"{services} on {nodes} only" if rule.strict else f"{services} on {nodes}"
+
+
+def _describe_order(rule: StartOrder) -> str:
+    services, earlier = " ".join(rule.resources), " ".join(rule.after)
+    if rule.restart:
+        verb = "requires" if len(rule.resources) == 1 else "require"
+        return f"{services} {verb} {earlier}"
+    return f"{services} after {earlier}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
 
 
 def _check_resources(sids: list[str]) -> None:
@@ -247,6 +263,10 @@ class CompiledRules:
     """The node checks, by name."""
     needed_checks: dict[str, list[str]] = field(default_factory=dict)
     """By leader: the names of the node checks that its companions need."""
+    unwanted_neighbors: dict[str, set[str]] = field(default_factory=dict)
+    """By leader: the leaders of the services that its companions are kept apart from if possible."""
+    required_by: dict[str, dict[str, float]] = field(default_factory=dict)
+    """See :func:`index_requirements`."""
 
     def leader_of(self, sid: str) -> str:
         """The first by name of the service and its companions."""
@@ -275,11 +295,15 @@ def find_newly_ignored(before: CompiledRules, after: CompiledRules) -> dict[str,
     return {id_: reasons for id_, reasons in sorted(after.infeasible.items()) if id_ not in before.infeasible}
 
 
-def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
-    """Compile the rules for a cluster of these nodes. Takes time linear in the size of the rules."""
+def compile_rules(rules: Rules, nodes: Iterable[str], *, like_pve: bool = False) -> CompiledRules:
+    """Compile the rules for a cluster of these nodes. Takes time linear in the size of the rules.
+
+    ``like_pve``: also drop the rules that only Proxmox VE HA cannot follow.
+    """
     enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, set(nodes))
     infeasible: dict[str, list[str]] = defaultdict(list)
-    for check in CHECKS:
+    checks = (*CHECKS, _find_several_priorities) if like_pve else CHECKS
+    for check in checks:
         for id_, reason in check(enabled):
             if reason not in infeasible[id_]:
                 infeasible[id_].append(reason)
@@ -300,6 +324,8 @@ def compile_rules(rules: Rules, nodes: Iterable[str]) -> CompiledRules:
         unwanted_nodes=_unwanted_nodes(kept),
         checks={id_: rule.check for id_, rule in kept.rules.items() if isinstance(rule, NodeCheck)},
         needed_checks=_needed_checks(kept),
+        unwanted_neighbors=_find_unwanted_neighbors(kept),
+        required_by=index_requirements(kept.rules.values()),
     )
 
 
@@ -312,9 +338,12 @@ class _EnabledRules:
         self.node_rules: dict[str, NodeAffinity] = {}
         self.positive: dict[str, ResourceAffinity] = {}
         self.negative: dict[str, ResourceAffinity] = {}
+        self.preferably_apart: dict[str, ResourceAffinity] = {}
         for id_, rule in rules.items():
             if isinstance(rule, NodeAffinity):
                 self.node_rules[id_] = rule
+            elif isinstance(rule, ResourceAffinity) and not rule.strict:
+                self.preferably_apart[id_] = rule
             elif isinstance(rule, ResourceAffinity):
                 (self.positive if rule.affinity == "positive" else self.negative)[id_] = rule
         self.node_rules_by_service = _index_by_service(self.node_rules)
@@ -378,7 +407,7 @@ def _find_multiple_node_rules(rules: _EnabledRules) -> Iterator[RuleProblem]:
 
 
 def _find_single_resource(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in (rules.positive | rules.negative).items():
+    for id_, rule in (rules.positive | rules.negative | rules.preferably_apart).items():
         if len(rule.resources) == 1:
             yield id_, "it names one resource only"
 
@@ -390,7 +419,7 @@ def _find_more_than_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
 
 
 def _find_contradictions(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in rules.negative.items():
+    for id_, rule in (rules.negative | rules.preferably_apart).items():
         shared: dict[str, list[str]] = defaultdict(list)
         for sid in rule.resources:
             if sid in rules.leader:
@@ -478,7 +507,6 @@ CHECKS: tuple[Callable[[_EnabledRules], Iterator[RuleProblem]], ...] = (
     _find_single_resource,
     _find_more_than_nodes,
     _find_contradictions,
-    _find_several_priorities,
     _find_split_companions,
     _find_too_few_nodes,
     _find_all_nodes_avoided,
@@ -504,6 +532,25 @@ def _separate_leaders(rules: _EnabledRules) -> dict[str, frozenset[str]]:
         for sid in rule.resources:
             apart[sid] |= leaders - {rules.leader_of(sid)}
     return {sid: frozenset(leaders) for sid, leaders in apart.items() if leaders}
+
+
+def _find_unwanted_neighbors(rules: _EnabledRules) -> dict[str, set[str]]:
+    apart: dict[str, set[str]] = defaultdict(set)
+    for rule in rules.preferably_apart.values():
+        leaders = {*map(rules.leader_of, rule.resources)}
+        for leader in leaders:
+            apart[leader] |= leaders - {leader}
+    return dict(apart)
+
+
+def index_requirements(rules: Iterable[Rule]) -> dict[str, dict[str, float]]:
+    """Return for each service those that stop and restart with it, and how many seconds its stop waits for each."""
+    waits_s: dict[str, dict[str, float]] = defaultdict(dict)
+    for rule in rules:
+        if isinstance(rule, StartOrder) and rule.restart:
+            for required, sid in product(rule.after, rule.resources):
+                waits_s[required][sid] = max(waits_s[required].get(sid, 0.0), rule.timeout_s)
+    return dict(waits_s)
 
 
 def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:

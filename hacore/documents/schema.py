@@ -214,6 +214,9 @@ class ServiceConfig(msgspec.Struct):
     ] = 0.0
     priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
+    crash_limit: Annotated[
+        int, Setting("Try another node at the Nth crash within crash_window_s; 0 for timing.crash_limit.", minimum=0)
+    ] = 0
     config: dict[str, Any] = {}
     """The settings of the service's type."""
     health: dict[str, Any] = {}

@@ -16,6 +16,7 @@ from hacore.daemons.base import Evaluators, performs
 from hacore.daemons.crm import Crm
 from hacore.daemons.lrm import Lrm
 from hacore.daemons.watchdog_mux import WatchdogMux
+from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     STALE_LOCKS,
     UNREADABLE,
@@ -96,6 +97,7 @@ class PveRoundState(RoundState):
     def decide(self, facts: Mapping[str, ServiceFacts]) -> Decision:
         """Run the round. Raises DocumentError if a document is malformed."""
         self.facts, self.tables = facts, _COMPILED_TABLES
+        self.rules = compile_rules(rules_of(self.snapshot), self.members, like_pve=True)
         stored, records = self.snapshot[KEPT_COMMANDS].value or {}, self.status.services
         waiting = {sid: text for sid, text in stored.items() if sid in records and self.is_managed(sid)}
         self.pending = {sid: Command(0, text) for sid, text in waiting.items()}

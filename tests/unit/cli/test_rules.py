@@ -55,8 +55,7 @@ def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_pat
     ("existing", "words", "added"),
     [
         (PAIR, "proc:web proc:db --apart", APART),
-        (HOME, "proc:web proc:db --apart", APART),
-        (PAIR, "proc:db --on node1=2 --on node2 --strict", HOME),
+        (HOME, "proc:db --on node1=2 --on node2 --strict", HOME),
     ],
 )
 def test_rule_that_would_switch_off_another_is_refused(
@@ -131,11 +130,11 @@ def run_check(cluster: FakeCluster, *words: str) -> tuple[int, str]:
 
 def test_check_reports_infeasible_rules(cluster: FakeCluster) -> None:
     assert run_check(cluster) == (0, "all 0 rules can be followed\n")
-    cluster.put(RULES, {"pair": PAIR, "home": HOME})
-    reason = "home has several priorities, and pair is about a resource of it"
-    assert run_check(cluster) == (1, f"home  {reason}\npair  {reason}\n")
+    cluster.put(RULES, {"pair": PAIR, "away": APART})
+    reason = "proc:web and proc:db would be together and apart: pair, away"
+    assert run_check(cluster) == (1, f"away  {reason}\npair  {reason}\n")
     code, output = run_check(cluster, "--json")
-    assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"home": [reason], "pair": [reason]}})
+    assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"away": [reason], "pair": [reason]}})
 
 
 @pytest.mark.parametrize("command", ["rules remove elsewhere", "remove proc:c --leave-running", "remove proc:c --stop"])

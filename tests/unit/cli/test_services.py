@@ -308,6 +308,7 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "priority": 0,
         "rebalance": True,
         "max_restart": 1,
+        "crash_limit": 0,
         "max_relocate": 1,
         "failback": True,
         "fence_if_stuck": False,

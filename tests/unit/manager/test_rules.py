@@ -66,10 +66,8 @@ def test_without_rules_a_service_is_a_group_by_itself() -> None:
         ({"a": keep_together("xy"), "b": keep_apart("xyz"), "c": keep_together("vw")}, "a b"),
         ({"a": keep_together("xy"), "b": keep_together("yz"), "c": keep_apart("xz")}, "a b c"),
         ({"a": keep_together("xy"), "b": keep_apart("xz")}, ""),
-        (
-            {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy"), "c": keep_together("xz"), "d": keep_on("y", "n1")},
-            "a b c",
-        ),
+        ({"a": keep_apart("wxyz", strict=False), "b": keep_on("xy", "n1")}, ""),
+        ({"a": keep_together("xy"), "b": keep_apart("xy", strict=False), "c": keep_apart("z", strict=False)}, "a b c"),
         ({"a": keep_on("x", "n1=1 n2=1"), "b": keep_apart("xy")}, ""),
         ({"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("yz")}, ""),
         ({"a": keep_on("x", "n1"), "b": keep_on("y", "n1"), "c": keep_together("xyz")}, "a b c"),
@@ -92,6 +90,17 @@ def test_rules_that_cannot_be_followed_are_dropped(rules: dict[str, Rule], dropp
     assert sorted(compile_named(**rules).infeasible) == dropped.split()
 
 
+def test_only_pve_drops_ranked_nodes_of_services_that_are_together_or_apart() -> None:
+    rules: dict[str, Rule] = {
+        "a": keep_on("x", "n1=1 n2=2"),
+        "b": keep_apart("xy"),
+        "c": keep_together("xz"),
+        "d": keep_on("y", "n1"),
+    }
+    assert compile_rules(rules, NODES).infeasible == {}
+    assert compile_rules(rules, NODES, like_pve=True).infeasible.keys() == {"a", "b", "c"}
+
+
 def test_reasons_name_the_conflicting_rules() -> None:
     rules: dict[str, Rule] = {
         "home": keep_on("wx", "n1"),
@@ -107,20 +116,16 @@ def test_reasons_name_the_conflicting_rules() -> None:
         ],
         "other": [
             "vm:x is in more than one node-affinity rule: home, other",
-            "other has several priorities, and pair is about a resource of it",
-            "other has several priorities, and split is about a resource of it",
             "resources of pair are in more than one node-affinity rule: home, other",
         ],
         "pair": [
             "vm:x and vm:y would be together and apart: pair, split",
-            "other has several priorities, and pair is about a resource of it",
             "resources of pair are in more than one node-affinity rule: home, other",
         ],
         "single": ["it names one resource only"],
         "split": [
             "it keeps 4 resources apart, but there are 3 nodes",
             "vm:x and vm:y would be together and apart: pair, split",
-            "other has several priorities, and split is about a resource of it",
         ],
     }
 
@@ -133,7 +138,6 @@ def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> No
         "_find_single_resource": {"a": keep_apart("x")},
         "_find_more_than_nodes": {"a": keep_apart("wxyz")},
         "_find_contradictions": {"a": keep_together("xy"), "b": keep_apart("xy")},
-        "_find_several_priorities": {"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("xy")},
         "_find_split_companions": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
         "_find_too_few_nodes": {"a": keep_on("xy", "n1"), "b": keep_apart("xy")},
         "_find_all_nodes_avoided": {"a": keep_on("x", "n1", strict=True), "b": NodeAvoidance(["vm:x"], ["n1"], True)},
@@ -297,6 +301,7 @@ PAIR = {"type": "resource-affinity", "resources": ["vm:x", "vm:y"], "affinity": 
         ({**NODE_RULE, "resources": []}, "a rule needs resources"),
         ({**PAIR, "resources": ["vm:x", "vm:x"]}, "vm:x is named twice"),
         ({**PAIR, "resources": ["x"]}, "bad service id 'x'"),
+        ({**PAIR, "strict": False}, "a positive rule is always strict"),
         ({**PAIR, "affinity": "neutral"}, "Invalid enum value 'neutral'"),
         ({**PAIR, "type": "affinity"}, "Invalid value 'affinity'"),
         ({"resources": ["vm:x"]}, "missing required field `type`"),
