@@ -8,10 +8,10 @@ from contextlib import suppress
 from hacore.errors import OperationFailedError
 
 
-def run_program(*command: str) -> bool:
-    """Return whether the program is installed, and succeeds."""
-    with suppress(FileNotFoundError):
-        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+def run_program(*command: str, timeout_s: float | None = None) -> bool:
+    """Return whether the program is installed, and succeeds in time."""
+    with suppress(FileNotFoundError, subprocess.TimeoutExpired):
+        return subprocess.run(command, capture_output=True, timeout=timeout_s, check=False).returncode == 0
     return False
 
 
@@ -27,6 +27,13 @@ def control_unit(verb: str, unit: str, *options: str) -> None:
     """Run a command of systemctl. Raises OperationFailedError."""
     if not run_program("systemctl", verb, *options, unit):
         raise OperationFailedError(f"`systemctl {verb} {unit}` failed; see `journalctl -u {unit}`, then try again")
+
+
+def stop_unit(unit: str, timeout_s: float) -> None:
+    """Stop a unit, and kill it if that takes longer than ``timeout_s``. Raises OperationFailedError."""
+    if not run_program("systemctl", "stop", unit, timeout_s=timeout_s):
+        run_program("systemctl", "kill", "--signal=KILL", unit)
+        control_unit("stop", unit)
 
 
 def reload_units() -> None:

@@ -89,6 +89,10 @@ class DeviceMonitor:
     def is_recently_on(self) -> bool:
         return now_s() - self._on_s <= MAX_ON_AGE_S
 
+    def has_missed_report(self) -> bool:
+        """Whether the device has not reported on for longer than the usual interval between queries."""
+        return now_s() - self._on_s > MONITOR_INTERVAL_S
+
     def query_if_due(self, interval_s: float = 0.0) -> None:
         """Query the device in the background, at most once per interval; by default that is MONITOR_INTERVAL_S."""
         self._task.start_if_due(interval_s or MONITOR_INTERVAL_S)

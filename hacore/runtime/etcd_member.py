@@ -28,7 +28,15 @@ from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember, read_known_m
 from hacore.drivers.stores.etcd_connection import TlsFiles
 from hacore.errors import RefusedError, StoreError
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
-from hacore.linux.systemd_units import control_unit, has_unit, is_active, reload_units, run_program, start_unit
+from hacore.linux.systemd_units import (
+    control_unit,
+    has_unit,
+    is_active,
+    reload_units,
+    run_program,
+    start_unit,
+    stop_unit,
+)
 from hacore.protocol.requests import Snapshot
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
@@ -67,6 +75,9 @@ ETCD_AUTO_COMPACTION_MODE=periodic
 ETCD_AUTO_COMPACTION_RETENTION=10m
 """
 IDENTITY_PREFIXES = ("ETCD_NAME=", "ETCD_LISTEN_CLIENT_U", "ETCD_LISTEN_PEER_", "ETCD_ADVERTISE_", "ETCD_INITIAL_")
+
+STOP_TIMEOUT_S = 3.0
+"""The stop of etcd 3.5.16 can hang, and systemd would wait 90 s. A takeover must survive a crash at any step anyway."""
 
 FORCED_PORT = 2381
 FORCED_SETTINGS = """\
@@ -285,7 +296,7 @@ def add_member(admin: EtcdAdmin, name: str, address: str) -> None:
 def put_data_aside(*, is_outdated: bool = False) -> Path:
     """Stop the member, rename its data, and return the new name. Of merely outdated data, only the last is kept."""
     CURRENT_FILE.unlink(missing_ok=True)
-    control_unit("stop", "etcd")
+    stop_unit("etcd", STOP_TIMEOUT_S)
     clear_decision()  # first, because a forced start without data could create an empty cluster
     HOLD_FILE.unlink(missing_ok=True)
     if is_outdated:
@@ -304,7 +315,7 @@ def put_data_aside(*, is_outdated: bool = False) -> Path:
 
 def hold_member() -> None:
     HOLD_FILE.touch()
-    control_unit("stop", "etcd")
+    stop_unit("etcd", STOP_TIMEOUT_S)
 
 
 def release_member() -> None:

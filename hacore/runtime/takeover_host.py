@@ -183,7 +183,7 @@ class TakeoverHost:
             self._monitors = [DeviceMonitor(settings.peer, device) for device in devices]
         for monitor in self._monitors:
             # A later "off" counts only after an "on", so a peer that returns must be noticed soon.
-            monitor.query_if_due(MONITOR_INTERVAL_S if monitor.is_recently_on() else RETURN_INTERVAL_S)
+            monitor.query_if_due(RETURN_INTERVAL_S if monitor.has_missed_report() else MONITOR_INTERVAL_S)
 
     def _query_power(self, _: QueryPeerPower) -> frozenset[str]:
         def query(device: FenceDevice) -> str:

@@ -163,6 +163,12 @@ class DeployedCluster:
         listed = self.run(name, f"curl -fsm 10 --http1.1 {files} https://10.0.0.{NAMES.index(name) + 1}:2380/members")
         return sorted(it.get("name", "") for it in json.loads(listed.stdout or "[]") if not it.get("isLearner"))
 
+    def install_program(self, source: str, target: str) -> None:
+        """Copy a program of this computer to all machines."""
+        shutil.copy(source, self.shared / "program")
+        for machine in self.machines.values():
+            machine.run_ok(f"install -D /srv/shared/program {target}")
+
     def destroy(self, name: str) -> None:
         """Cut a machine's power, and put an empty one in its place."""
         self.machines[name].power_off()

@@ -24,6 +24,20 @@ def test_each_disaster_has_a_way_out(cluster: DeployedCluster) -> None:
         print(f"{check.__name__} has passed")
 
 
+def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluster) -> None:
+    cluster.run_section(*read_steps(PAGE)[0])
+    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    cluster.run_section(*next(step for step in read_steps(PAGE) if "A service" in step[0]))
+    cluster.settle()
+    cluster.run_ok("beta", "systemctl stop hacore etcd")
+    cluster.destroy("alpha")
+    assert not cluster.find_web_service()
+    for step in read_steps(HOWTO / "lost-majority.md"):
+        cluster.run_section(*step)
+    cluster.settle()
+    assert (cluster.list_voters("beta"), len(cluster.find_web_service())) == (ALL, 1)
+
+
 def repair_a_member(cluster: DeployedCluster) -> None:
     web = cluster.find_web_service()
     (damaged,) = web

@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.etcd.cluster import wait_for
+from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
@@ -113,16 +114,19 @@ class Site:
             print(f"\n{label}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}")
 
 
-@pytest.fixture(scope="module", params=[13, 12])
+@pytest.fixture(scope="module", params=[(13, ""), (12, ""), (13, ETCD)], ids=["debian13", "debian12", "newest_etcd"])
 def pair(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[Site]:
+    release, etcd = request.param
     with ExitStack() as cleanup:
-        site = Site(DeployedCluster(tmp_path_factory.mktemp("pair"), cleanup, package, request.param, len(PEERS)))
+        site = Site(DeployedCluster(tmp_path_factory.mktemp("pair"), cleanup, package, release, len(PEERS)))
         cleanup.enter_context(serve_bmcs(*site.switches.values()))
         for title, (block,) in read_steps(GUIDE):
-            script = block if request.param == 13 else block.replace("agents-ipmilan", "agents")
+            script = block if release == 13 else block.replace("agents-ipmilan", "agents")
             site.cluster.run_section(
                 title, [point_guide_to_bmcs(script, site.cluster.net.outside, site.switches.values())]
             )
+            if etcd and "The software" in title:
+                site.cluster.install_program(etcd, "/usr/bin/etcd")
         site.add_services()
         yield site
         site.print_times()
@@ -159,6 +163,15 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
         pair.wait_for_message("beta", "its devices fail")
         assert pair.list_starts("alpha")[-1] == "alpha"
         pair.cluster.run_ok("beta", read_blocks(GUIDE, "Take over by hand")[0])
+
+
+def test_member_that_does_not_stop_is_killed(pair: Site) -> None:
+    path = "/etc/systemd/system/etcd.service.d/test.conf"
+    endless_stop = "[Service]\nKillSignal=SIGCONT\nTimeoutStopSec=infinity"
+    pair.cluster.run_ok("beta", f"echo '{endless_stop}' > {path}; systemctl daemon-reload")
+    with pair.expect_failover("alpha"):
+        pair.power_off("alpha")
+    pair.cluster.run_ok("beta", f"rm {path}; systemctl daemon-reload")
 
 
 def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> None:

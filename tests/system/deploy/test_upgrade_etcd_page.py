@@ -1,7 +1,6 @@
 """Runs the commands of docs/howto/upgrade-etcd.md under a cluster that was set up as in docs/deploy.md."""
 
 import json
-import shutil
 from functools import partial
 
 from tests.support.doc_commands import read_sections
@@ -19,17 +18,11 @@ def deploy(cluster: DeployedCluster) -> None:
     """Set up a cluster on the oldest series, with a service on each machine, so that all watchdogs are armed."""
     steps = iter(read_steps(PAGE))
     cluster.follow(steps, "The software")
-    copy_program(cluster, SERIES[0], "/usr/bin/etcd")
+    cluster.install_program(PROGRAMS[SERIES[0]], "/usr/bin/etcd")
     cluster.follow(steps, "The result")
     for name, machine in cluster.machines.items():
         machine.run_ok(f"hacore add proc:{name} --node {name} --command 'exec {SERVICE_COMMAND}'")
     wait_for("the services", lambda: all(find_service_pids(cluster)), MAX_WAIT_S)
-
-
-def copy_program(cluster: DeployedCluster, series: str, target: str) -> None:
-    shutil.copy(PROGRAMS[series], cluster.shared / "etcd")
-    for machine in cluster.machines.values():
-        machine.run_ok(f"install -D /srv/shared/etcd {target}")
 
 
 def find_service_pids(cluster: DeployedCluster) -> list[str]:
@@ -53,7 +46,7 @@ def test_upgrade_resets_no_machine_and_interrupts_no_service(cluster: DeployedCl
     assert has_series(cluster, SERIES[0])
     assert {machine.watchdog.state() for machine in cluster.machines.values()} == {"active"}
     for series in SERIES[1:]:
-        copy_program(cluster, series, "/opt/etcd-new/etcd")
+        cluster.install_program(PROGRAMS[series], "/opt/etcd-new/etcd")
         for name in cluster.machines:
             run_step(cluster, name, 2)
         wait_for(f"the cluster version {series}", partial(has_series, cluster, series), MAX_WAIT_S)
