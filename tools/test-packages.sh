@@ -39,6 +39,7 @@ prometheus      # the alert rules and the queries of the dashboard
 ipmitool        # used by fence_ipmilan
 ansible-core    # docs/howto/cluster-file.md
 chromium        # the status page
+pacemaker-cli-utils # crm_simulate, with which imported configurations are compared
 "
 if [ "${1:-}" = vm ]; then
     packages="

@@ -46,6 +46,7 @@ SECTIONS = {
         "replica": LazyCommand("node_commands:replica", "Continue with an outdated replica of replicated data."),
         "export": LazyCommand("configuration_commands:export", "Print the configuration as a file."),
         "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
+        "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
     },
     "Cluster": {
         "status": LazyCommand("status_commands:status", "Show master, nodes, services and warnings."),

@@ -90,6 +90,52 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
     report(applied, None if dry_run else wait_s)
 
 
+IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
+
+Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
+datacenter.cfg, or their directory. Comments mark each element as translated, as DIFFERENT with the difference, or as
+REFUSED with the reason and an alternative. Passwords become references to files, which you must create on each node.
+
+\b
+From a CIB:
+  primitive             a service ocf:ID or unit:ID, on the node on which the status shows it
+  group                 a group; so do resources that are both colocated and ordered
+  promotable DRBD       the first member of its group
+  clone                 a node check, for ping, ethmonitor and plain daemons
+  constraints           rules; stickiness decides about failback
+  STONITH, topology     fence devices, if they switch power
+
+Refused are cluster file systems, other clones and promotion, bundles, remote nodes, rule expressions, several sites,
+alerts and ACLs. A service that needs something refused, or must share a node with it, gets the state ignored: hacore
+neither starts nor stops it. Parameters are checked only for the agents that this machine has.
+
+\b
+Examples:
+  cibadmin --query > cib.xml; hacore import cib.xml > cluster.toml
+  hacore import /etc/pve > cluster.toml
+
+\b
+Exit codes: 0 all is translated; 3 something differs; 4 something is refused; 1 a FILE cannot be read, and no file is
+  printed; 2 usage error.
+"""
+
+
+@click.command("import", help=IMPORT_HELP, short_help="Translate from Pacemaker or Proxmox VE HA.")
+@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
+@json_option
+def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
+    from hacore.importing import translate_files
+
+    result = translate_files(paths)
+    if as_json:
+        remarks = {"remarks": dump(result.list_remarks()), "general_differences": result.general_differences}
+        print_json({"fidelity": result.fidelity, "file": result.to_tables(), **remarks})
+    else:
+        click.echo(result.render(), nl=False)
+        click.echo(f"{result.summarize()}; read the comments, then run `hacore plan failures FILE`", err=True)
+    click.get_current_context().exit({"translated": 0, "different": 3, "refused": 4}[result.fidelity])
+
+
 ADD_HELP = """Add the rule ID for one or more services.
 
 \b

@@ -17,6 +17,8 @@ from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON
 
 SECRETS_DIRECTORY = "/etc/hacore/secrets"
+CIBSECRET = "lrm://"
+"""Stands for a value that Pacemaker keeps outside the CIB."""
 LINE_LENGTH = 120
 SECTIONS = ("services", "rules", "fence_devices")
 
@@ -57,6 +59,8 @@ class Remark:
     alternative: str = ""
     services: tuple[str, ...] = ()
     """The services or members that behave differently."""
+    causes: tuple[str, ...] = ()
+    """The resources or nodes on which the difference depends."""
 
 
 @dataclass
@@ -85,10 +89,17 @@ class Translation:
         self.remarks.append(Remark(Fidelity.TRANSLATED, origin, entry, text=text))
 
     def differ(
-        self, origin: Origin, entry: tuple[str, ...], code: str, text: str, services: Iterable[str] = ()
+        self,
+        origin: Origin,
+        entry: tuple[str, ...],
+        code: str,
+        text: str,
+        services: Iterable[str] = (),
+        *,
+        causes: Iterable[str] = (),
     ) -> None:
         """Record that an element is translated, and how hacore then behaves differently."""
-        self.remarks.append(Remark(Fidelity.DIFFERENT, origin, entry, code, text, services=tuple(services)))
+        self.remarks.append(Remark(Fidelity.DIFFERENT, origin, entry, code, text, "", tuple(services), tuple(causes)))
 
     def refuse(self, origin: Origin, code: str, reason: str, alternative: str) -> None:
         """Record that an element is left out."""
@@ -100,7 +111,7 @@ class Translation:
         """Return the parameters with a reference to a file in place of each password, and record these files."""
         public: dict[str, JSON] = dict(parameters)
         for name, value in parameters.items():
-            if value and (is_secret(name, value) or has_inline_secret(value)):
+            if value and _may_be_secret(name, value):
                 path = f"{SECRETS_DIRECTORY}/" + re.sub(r"[^\w.-]", "_", f"{owner}.{name}")
                 public[name] = {"file": path}
                 self.differ(origin, entry, "secret", f"write the value of {name} into {path} on each node, mode 600")
@@ -110,6 +121,12 @@ class Translation:
         """Return the content of the cluster file."""
         filled = {key: table for key in ("node_memory", "settings", *SECTIONS) if (table := getattr(self, key))}
         return {"nodes": self.nodes, **filled}
+
+    def list_remarks(self) -> list[Remark]:
+        """Return each remark once, the worst first. An element with a worse verdict is not also called translated."""
+        worse = {each.origin for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED}
+        kept = (each for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED or each.origin not in worse)
+        return sorted(dict.fromkeys(kept), key=lambda each: -list(Fidelity).index(each.fidelity))
 
     def summarize(self) -> str:
         """Count the elements by their worst verdict."""
@@ -121,7 +138,7 @@ class Translation:
         """Return the cluster file. Each remark is a comment above its entry, or else at the top."""
         blocks = dict(self._render_entries())
         comments: dict[tuple[str, ...], list[str]] = defaultdict(list)
-        for remark in sorted(dict.fromkeys(self.remarks), key=lambda each: -list(Fidelity).index(each.fidelity)):
+        for remark in self.list_remarks():
             comments[remark.entry if remark.entry in blocks else ()] += _render_remark(remark)
         heading = _render_comment(f"Imported from {self.source}. Elements: {self.summarize()}.")
         for text in self.general_differences:
@@ -139,6 +156,12 @@ class Translation:
         for node, devices in self.fence_devices.items():
             header = f"[[{format_key(('fence_devices', node))}]]"
             yield ("fence_devices", node), [line for device in devices for line in (header, *_render_keys(device))]
+
+
+def _may_be_secret(name: str, value: str) -> bool:
+    """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
+    is_suspect = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE) and not value.startswith("/")
+    return bool(is_suspect) or value == CIBSECRET or is_secret(name, value) or has_inline_secret(value)
 
 
 def _render_remark(remark: Remark) -> list[str]:

@@ -1,0 +1,284 @@
+"""`hacore import` for a CIB. tests/system/importing compares the meaning of constraints with Pacemaker."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from contextlib import suppress
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner, Result
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hacore.cli import main
+from hacore.importing.pacemaker import translate_cib
+from hacore.importing.translation import Fidelity, MalformedSourceError, Translation
+from tests.support.cibs import (
+    bmc,
+    clone,
+    colocation,
+    drbd,
+    dummy,
+    group,
+    location,
+    location_rule,
+    make_cib,
+    meta,
+    on_drbd,
+    order,
+    pairs,
+    primitive,
+    resource_set,
+    translate,
+    xml,
+)
+from tests.support.needs import needs
+
+A, B, C = map(dummy, "ABC")
+ON_TUESDAY = xml("rule", xml("date_expression", xml("date_spec", weekdays=2), operation="date_spec"), score="-INFINITY")
+RICH = make_cib(
+    xml(
+        "template",
+        pairs("instance_attributes", {"a": "template", "b": "template"}),
+        xml("operations", xml("op", name="start", timeout="2min"), xml("op", name="stop", timeout="PT5M")),
+        id="T",
+        class_="ocf",
+        provider="test",
+        type="Db",
+    )
+    + xml(
+        "primitive",
+        pairs("instance_attributes", {"a": "low", "c": "shared"}, id="shared", score=1),
+        pairs("instance_attributes", {"a": "high"}, score=2),
+        xml("operations", xml("op", name="stop", timeout="1500ms", on_fail="block")),
+        id="db",
+        template="T",
+    )
+    + group(
+        "G",
+        meta(migration_threshold=5),
+        primitive("app", "ocf:test:App", xml("instance_attributes", id=None, id_ref="shared")),
+        primitive("web", "systemd:nginx"),
+    )
+    + drbd("ms"),
+    on_drbd("G", "ms") + location("both", "n3") + xml("rsc_order", resource_set("T", "G")),
+    xml("tags", xml("tag", xml("obj_ref", id="db"), xml("obj_ref", id="G"), id="both"), id=None)
+    + xml("op_defaults", meta(timeout=45), id=None)
+    + xml("rsc_defaults", meta(migration_threshold=7), id=None),
+    stonith_enabled="true",
+)
+
+
+def run_import(directory: Path, text: str, *options: str) -> Result:
+    (directory / "cib.xml").write_text(text)
+    return CliRunner().invoke(main, ["import", str(directory / "cib.xml"), *options], catch_exceptions=False)
+
+
+def list_refused(result: Translation) -> set[str]:
+    return {remark.origin.element for remark in result.remarks if remark.fidelity is Fidelity.REFUSED}
+
+
+def list_ignored(result: Translation) -> set[str]:
+    return {sid.partition(":")[2] for sid, table in result.services.items() if table.get("state") == "ignored"}
+
+
+@pytest.mark.parametrize(("resources", "code"), [(A, 0), (dummy("A", allow_migrate="true"), 3), (A + xml("bundle"), 4)])
+def test_exit_code_is_the_worst_verdict(tmp_path: Path, resources: str, code: int) -> None:
+    plain, as_json = (run_import(tmp_path, make_cib(resources), *options) for options in ((), ("--json",)))
+    assert plain.exit_code == as_json.exit_code == code
+    assert [*tomllib.loads(plain.stdout)["services"]] == [*json.loads(as_json.stdout)["file"]["services"]] == ["ocf:A"]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("", "cib.xml:1: invalid XML"),
+        ("<cib>\n<configuration>\n</cib>", "cib.xml:3: invalid XML: mismatched tag"),
+        ('<?xml version="1.0" encoding="none"?><cib/>', "cib.xml:1: invalid XML"),
+        ('\n<!DOCTYPE cib [<!ENTITY name "n1">]><cib/>', "cib.xml:2: a CIB has no DOCTYPE"),
+        ("<cib>" * 60, "nested too deeply"),
+        ("<domain/>", "not with <domain>"),
+        ("<cib/>", "needs one <configuration>"),
+        (make_cib(A + A), "primitive A needs a unique id"),
+        (make_cib(xml("primitive", template="T")), "unknown template"),
+        (make_cib(group("G", xml("meta_attributes", id_ref="none"))), "invalid id-ref"),
+        (make_cib(group("G", xml("group", id_ref="G"))), "id-ref"),
+    ],
+    ids=range(11),
+)
+def test_malformed_input_is_an_error_with_its_place(tmp_path: Path, text: str, error: str) -> None:
+    result = run_import(tmp_path, text)
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert error in result.stderr
+
+
+def test_templates_references_tags_and_defaults() -> None:
+    result = translate(RICH)
+    assert not list_refused(result)
+    timeouts = {"start_timeout_s": 120, "stop_timeout_s": 1.5, "monitor_timeout_s": 45}
+    config = {"agent": "test:Db", "parameters": {"a": "high", "b": "template", "c": "shared"}, **timeouts}
+    assert result.services["ocf:db"] == {"crash_limit": 7, "max_restart": 0, "config": config}
+    service = result.services["group:G"]
+    assert (service["crash_limit"], service["fence_if_stuck"]) == (5, True)
+    assert service["config"]["members"] == ["drbd:r0", "ocf:app", "unit:web"]
+    assert service["config"]["app"]["parameters"] == {"a": "low", "c": "shared"}
+    assert service["config"]["web"] == {"unit": "nginx.service", "stop_timeout_s": 45}
+    assert result.rules["db-bans"]["nodes"] == result.rules["G-bans"]["nodes"] == ["n3"]
+    assert [rule["after"] for rule in result.rules.values() if rule.get("restart")] == [["ocf:db"]]
+
+
+def test_an_unknown_attribute_or_element_is_refused_wherever_it_is() -> None:
+    for index in range(len(ElementTree.fromstring(RICH).findall("configuration//*"))):
+        for is_element in (False, True):
+            root = ElementTree.fromstring(RICH)
+            element = root.findall("configuration//*")[index]
+            if is_element and "id-ref" not in element.attrib:
+                ElementTree.SubElement(element, "novel", id="x")
+            else:
+                element.set("novel", "hunter2")
+            result = translate_cib(Path("cib.xml"), ElementTree.tostring(root))
+            assert result.fidelity is Fidelity.REFUSED, element
+            assert "novel" in result.render()
+            assert "hunter2" not in result.render()
+
+
+@pytest.mark.thorough
+@given(st.data())
+def test_damaged_cib_gives_an_error_or_a_valid_file(data: st.DataObject) -> None:
+    root = ElementTree.fromstring(RICH)
+    places = [(element, name) for element in root.iter() for name in element.attrib]
+    words = st.sampled_from(
+        sorted({element.attrib[name] for element, name in places} | {"members", "-1", "***", "a.b"})
+    )
+    for index in data.draw(st.sets(st.integers(0, len(places) - 1), min_size=1, max_size=4)):
+        element, name = places[index]
+        del element.attrib[name]
+        if (value := data.draw(words | st.none() | st.text(max_size=4))) is not None:
+            element.set(name, value)
+    with suppress(MalformedSourceError):
+        translate(ElementTree.tostring(root, encoding="unicode"))
+
+
+def test_no_password_is_printed(tmp_path: Path) -> None:
+    secrets = {"passwd": "hunter2", "bindpw": "hunter2", "options": "user=a,password=hunter2", "url": "a://b:hunter2@c"}
+    resources = (
+        primitive("db", "ocf:test:Db", meta(token="hunter2"), **secrets, hidden="lrm://", password_file="/etc/pw")
+        + clone("all", primitive("other", **secrets))
+        + xml("group", A, description="login: hunter2")
+        + bmc("n1")
+    )
+    cib = make_cib(
+        resources, "", xml("alerts", xml("alert", xml("recipient", value="hunter2")), id=None), key="hunter2"
+    )
+    assert "hunter2" not in run_import(tmp_path, cib).output + run_import(tmp_path, cib, "--json").output
+    files = {name: {"file": f"/etc/hacore/secrets/db.{name}"} for name in (*secrets, "hidden")}
+    assert translate(cib).services["ocf:db"]["config"]["parameters"] == {**files, "password_file": "/etc/pw"}
+
+
+def test_no_name_ends_a_comment() -> None:
+    result = translate(make_cib(xml("bundle", id="a\nstore_members = []\n#")))
+    assert "store_members" not in tomllib.loads(result.render())
+
+
+@pytest.mark.parametrize(
+    ("resources", "constraints", "ignored"),
+    [
+        (A + B + clone("X", dummy("x")), order("X", "A") + colocation("B", "A"), "AB"),
+        (A + B + clone("X", dummy("x")), order("X", "A", kind="Optional"), ""),
+        (A + xml("bundle", id="X"), colocation("A", "X", "-INFINITY"), "A"),
+        (group("G", primitive("x", "upstart:disk"), A), "", "G"),
+        (group("G", A, primitive("x", "upstart:db")), "", "G"),
+        (A + drbd("X", master_max=2), on_drbd("A", "X"), "A"),
+        (A + clone("X", dummy("x")) + clone("Y", primitive("y", "lsb:y")), order("X", "Y") + order("Y", "A"), "A"),
+        (A + primitive("x", "ocf:test:X", pairs("instance_attributes", {"a": 1}, ON_TUESDAY)), order("x", "A"), "A"),
+        (A + B, xml("rsc_location", ON_TUESDAY, rsc="A"), "A"),
+        (A + B, location_rule("A", 50, attribute="rack", operation="eq", value=1), ""),
+        (A + B, order("A", "B", novel=1), "B"),
+        (A + B, order("A", "B") + order("B", "A"), "AB"),
+        (A + B, colocation("A", "B") + colocation("A", "B", "-INFINITY"), "AB"),
+        (A + dummy("B", is_managed="false"), order("B", "A"), "AB"),
+        (primitive("A", "systemd:nfs") + primitive("B", "systemd:nfs"), "", "AB"),
+    ],
+    ids=range(15),
+)
+def test_service_is_ignored_if_it_cannot_run_safely(resources: str, constraints: str, ignored: str) -> None:
+    assert list_ignored(translate(make_cib(resources + C, constraints))) == set(ignored)
+
+
+@needs("/usr/lib/ocf/resource.d/heartbeat/Dummy")
+def test_parameter_that_the_agent_lacks_is_refused() -> None:
+    assert list_refused(translate(make_cib(primitive("A", "ocf:heartbeat:Dummy", novel=1)))) == {"primitive A"}
+
+
+def history(node: str, resource: str, *operations: tuple[int, str, int]) -> str:
+    calls = [xml("lrm_rsc_op", call_id=call, operation=name, rc_code=code) for call, name, code in operations]
+    return xml("node_state", xml("lrm", xml("lrm_resources", xml("lrm_resource", *calls, id=resource))), uname=node)
+
+
+def test_node_comes_from_the_status() -> None:
+    status = [
+        history("n1", "A", (10, "stop", 0), (9, "monitor", 0)),
+        history("n2", "A", (1, "monitor", 5)),
+        history("n3", "A", (-1, "start", 193), (2, "monitor", 7)),
+        history("n1", "ms-drbd:0", (1, "start", 0), (2, "monitor", 0)),
+        history("n2", "ms-drbd:1", (1, "monitor", 8)),
+        history("n1", "B", (1, "stop", 1)),
+        history("n2", "B", (1, "start", 0)),
+    ]
+    result = translate(make_cib(A + B + drbd("ms"), status="".join(status), maintenance_mode="true"))
+    assert [table.get("node") for table in result.services.values()] == ["n3", None, "n2"]
+    assert list_ignored(result) == {"B"}
+
+
+def test_only_impossible_names_change() -> None:
+    resources = dummy("Web_Site.1") + group("G", dummy("a.b"), dummy("a_b"), dummy("r0")) + drbd("ms")
+    cib = make_cib(resources, on_drbd("G", "ms") + location("G", "n1")).replace('"n1"', '"Alpha.example.com"')
+    result = translate(cib)
+    assert "ocf:Web_Site.1" in result.services
+    assert result.services["group:G"]["config"]["members"] == ["drbd:r0", "ocf:a_b-2", "ocf:a_b", "ocf:r0-2"]
+    assert result.rules["G-bans"]["nodes"] == ["alpha"]
+
+
+def test_patterns_and_rules_that_only_name_nodes() -> None:
+    constraints = xml("rsc_location", rsc_pattern="!^[AB].*", node="n1", score="-INFINITY")
+    constraints += location_rule("A", "-INFINITY", attribute="#uname", operation="ne", value="n2")
+    rules = translate(make_cib(A + B + C, constraints)).rules
+    assert {id_: rule["nodes"] for id_, rule in rules.items()} == {"A-bans": ["n1", "n3"], "C-bans": ["n1"]}
+
+
+@pytest.mark.parametrize(("strategy", "memory"), [("balanced", "512M"), (None, None)])
+def test_utilization_counts_only_with_a_strategy(strategy: str | None, memory: str | None) -> None:
+    size = pairs("utilization", {"memory": 512})
+    cib = make_cib(primitive("A", "ocf:test:A", size), placement_strategy=strategy).replace("</node>", f"{size}</node>")
+    result = translate(cib)
+    assert result.services["ocf:A"].get("memory") == result.node_memory.get("n1") == memory
+
+
+def test_a_level_needs_all_its_devices() -> None:
+    devices = "".join(primitive(name, "stonith:fence_pdu", ip=name, pcmk_host_map="n1:1,2;n2:3") for name in "ab")
+    devices += bmc("n1") + primitive("old", "stonith:external/pdu")
+    levels = [("n1", 5, "a,b"), ("n1", 2, "bmc-n1"), ("n2", 1, "a,old")]
+    topology = [xml("fencing-level", target=node, index=index, devices=ids) for node, index, ids in levels]
+    found = translate(make_cib(devices, "", xml("fencing-topology", *topology, id=None))).fence_devices
+    assert list(found) == ["n1"]
+    described = [(each["level"], each["parameters"]["ip"], each["parameters"].get("plug")) for each in found["n1"]]
+    assert described == [(1, "n1-bmc", None), (2, "a", "1,2"), (2, "b", "1,2")]
+
+
+@pytest.mark.parametrize(
+    "device",
+    [
+        primitive("F", "stonith:fence_ipmilan", ip="a", pcmk_host_list="n1 n2"),
+        primitive("F", "stonith:fence_pdu", port=1, pcmk_host_list="n1,n2"),
+        primitive("F", "stonith:fence_pdu"),
+        primitive("F", "stonith:fence_sbd", pcmk_host_list="n1"),
+        primitive("F", "stonith:fence_pdu", meta(target_role="Stopped"), pcmk_host_list="n1"),
+    ],
+    ids=range(5),
+)
+def test_doubtful_device_is_refused(device: str) -> None:
+    result = translate(make_cib(device))
+    assert (list_refused(result), result.fence_devices) == ({"primitive F"}, {})
