@@ -129,7 +129,8 @@ def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, s
     moved = {sid for sid, node in result.nodes.items() if node != before[sid].node}
     yield NO_NODE, unplaced - result.shortages.keys()
     yield NO_ROOM, unplaced & result.shortages.keys()
-    yield NO_PREDECESSOR, _add_waiting(rules_of(start), unplaced, moved) - unplaced
+    stopped = {event.fields["sid"] for event in result.events if event.fields.get("to") == "request_stop"}
+    yield NO_PREDECESSOR, _add_waiting(rules_of(start), unplaced, moved | stopped) - unplaced
     if not result.converged:
         yield NO_STABLE_NODE, moved
 

@@ -142,10 +142,13 @@ ADD_HELP = """Add the rule ID for one or more services.
   --on NODE=PRIORITY   run on the node with the highest priority that can take the service (repeat --on for each
                        node); without --strict, on any other node if none of them can
   --avoid NODE         run on this node only if no other one can take the service; with --strict never
-  --together           run all of them on the same node
-  --apart              run each of them on a different node
+  --together           run all of them on the same node; a rule about the nodes of one applies to all
+  --apart              run each of them on a different node. With --if-possible they share a node if no other one can
+                       take them; that counts before --on and --avoid, unless these are strict
   --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
                        anyway, with --strict never. Running services are not restarted, and stops are not ordered
+  --requires SERVICE   like --after --strict, but they also stop when SERVICE stops, crashes or is relocated, and start
+                       when it runs again. A planned stop of SERVICE waits for theirs, at most for --timeout
   --check-cmd TEXT     run them only on nodes where this check passes (or --check-http, --check-tcp); every node
                        runs it, as root. If it fails everywhere, nothing is stopped
 
@@ -161,6 +164,7 @@ Examples:
   hacore rules add big proc:db --on node1=2 --on node2=1 --strict
   hacore rules add spare proc:batch --avoid node1
   hacore rules add boot vm:101 --after vm:100 --timeout 120
+  hacore rules add needs-db unit:app --requires unit:db
   hacore rules add gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
 """
 
@@ -216,14 +220,22 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
     help="Start the services when this one runs.",
 )
 @click.option(
+    "--requires",
+    multiple=True,
+    metavar="SERVICE",
+    shell_complete=complete_service,
+    help="Start, stop and restart the services with this one.",
+)
+@click.option(
     "--timeout",
     "timeout_s",
     type=click.FloatRange(0),
     metavar="SECONDS",
-    help="With --after: the longest wait (default: 300).",
+    help="With --after or --requires: the longest wait (default: 300).",
 )
 @click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
 @click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
+@click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")
 @check_options("check", "check-", CheckOfNode)
 @dry_run_option
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
@@ -240,24 +252,30 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
         click.echo(f"not followed: {line}")
 
 
-def _make_rule(sids: list[str], *, strict: bool, timeout_s: float | None, **options: Any) -> Rule:
-    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "check")]
-    nodes, avoid, affinity, after, check = kinds
+def _make_rule(sids: list[str], *, strict: bool, if_possible: bool, timeout_s: float | None, **options: Any) -> Rule:
+    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "requires", "check")]
+    nodes, avoid, affinity, after, requires, check = kinds
     if sum(map(bool, kinds)) != 1:
-        raise click.UsageError("give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE and a check")
+        raise click.UsageError(
+            "give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE, --requires SERVICE and a check"
+        )
+    if if_possible and affinity != "negative":
+        raise click.UsageError("--if-possible requires --apart")
     if strict and (affinity or check):
         raise click.UsageError("--strict requires --on, --avoid or --after")
     if timeout_s is not None:
-        if strict or not after:
-            raise click.UsageError("--timeout requires --after, and excludes --strict")
+        if not requires and (strict or not after):
+            raise click.UsageError("--timeout requires --after without --strict, or --requires")
         options["timeout_s"] = timeout_s
     if check:
         return NodeCheck(sids, CheckOfNode(**check), **options)
-    if after:
-        return StartOrder(sids, list(after), strict=strict, **options)
+    if after or requires:
+        return StartOrder(sids, list(after or requires), strict=strict, restart=bool(requires), **options)
     if avoid:
         return NodeAvoidance(sids, list(avoid), strict, **options)
-    return ResourceAffinity(sids, affinity, **options) if affinity else NodeAffinity(sids, nodes, strict, **options)
+    if affinity:
+        return ResourceAffinity(sids, affinity, strict=not if_possible, **options)
+    return NodeAffinity(sids, nodes, strict, **options)
 
 
 @rules.command(short_help="Remove a rule.")

@@ -247,8 +247,11 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
         yield "warning", "", warning
     for event in result.events:
         yield from _format_event(event.kind, event.fields)
-    for sid, text in result.doubtful_starts.items():
+    for sid, text in (*result.doubtful_starts.items(), *result.not_apart.items()):
         yield "warning", sid, text
+    for sid, reason in result.waiting.items():
+        if sid not in result.stranded:
+            yield "waits", sid, reason
     for sid, node in result.unplaced.items():
         yield "no node", sid, f"was on {node}; {result.reasons[sid]}"
     for sid, reason in result.stranded.items():
@@ -264,9 +267,9 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
 
 
 def describe_moves(result: Plan) -> list[str]:
-    """Describe the services that would be moved, one per line."""
+    """Describe the services that would be moved or stopped, one per line."""
     events = [event.fields for event in result.events if event.kind == "service_state"]
-    moves = [fields for fields in events if fields["to"] in {"migrate", "relocate"}]
+    moves = [fields for fields in events if fields["to"] in {"migrate", "relocate", "request_stop"}]
     return [f"{fields['sid']} {STATE_PHRASES[str(fields['to'])].format(**fields)}" for fields in moves]
 
 

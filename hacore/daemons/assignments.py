@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
 
-from hacore.documents.rules import StartOrder
+from hacore.documents.rules import StartOrder, index_requirements
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
@@ -21,7 +21,7 @@ from hacore.documents.schema import (
     parse_memory,
 )
 from hacore.manager.admission import apply_admitted
-from hacore.manager.start_order import OrderedStarts, find_dependents
+from hacore.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
 from hacore.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
 from hacore.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 
@@ -70,6 +70,17 @@ class NodeDuties:
     def dependents(self) -> Mapping[str, Collection[str]]:
         """By service: those that start after it."""
         return find_dependents(self.start_orders)
+
+    @cached_property
+    def required_by(self) -> Mapping[str, Mapping[str, float]]:
+        """By service: those that stop and restart with it."""
+        return index_requirements(self.start_orders)
+
+    def awaits_dependents(self, job: Job, waited_s: float) -> bool:
+        """Whether the job would stop its service too early. One with a lock goes ahead, to find the end of the lock."""
+        if not (job.restart or job.state in STOPPING_STATES) or job.sid in self.lrm_status.busy:
+            return False
+        return waited_s < max(find_awaited_stops(self.status, job.sid, self.required_by).values(), default=0.0)
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:
@@ -329,11 +340,12 @@ class StatusChanges:
     busy: dict[str, Busy | None] = field(default_factory=dict)
     cleared: dict[str, list[str]] = field(default_factory=dict)
     health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
+    start_ids: dict[str, str] = field(default_factory=dict)
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
-        return any((self.results, self.exits, self.problems, self.busy, self.cleared, self.health))
+        return any((self.results, self.exits, self.problems, self.busy, self.cleared, self.health, self.start_ids))
 
     def get_result(self, request_id: str, duties: NodeDuties) -> str:
         """Return the outcome of a request, published or not; "" if there is none."""
@@ -377,6 +389,14 @@ class StatusChanges:
         # Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here.
         self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
 
+    def record_start(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
+        """Keep that a required service was started, or a member of it that is not optional was restarted."""
+        if outcome.sid not in duties.required_by:
+            return
+        member = outcome.failed_member.partition(":")[2]
+        if outcome.started or (member and member not in duties.resource_or_default(outcome.sid).optional_members):
+            self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
+
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
         if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
             self.busy[outcome.sid] = outcome.busy
@@ -417,6 +437,7 @@ class StatusChanges:
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
+            start_ids={sid: id_ for sid, id_ in (old.start_ids | self.start_ids).items() if sid in duties.required_by},
             cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},
             health={record.request_id: dict(parts) for _, record in local if (parts := health.get(record.request_id))},
         )

@@ -225,7 +225,7 @@ class Backlog:
         self.ready_job: Job | None = None
         """The first of them for which it is not too early."""
         self.early: set[str] = set()
-        """Services whose start must still pause or wait, or whose live move must still wait for the target's LRM."""
+        """Services whose start or stop must still pause or wait, or whose live move waits for the target's LRM."""
         self.since_s: dict[tuple[str, str], float] = {}
         """By service and request id: since when the job has waited for a worker."""
 
@@ -288,6 +288,7 @@ class JobQueue:
             self.workers.record_end(outcome)
             self.changes.record_problem(job, outcome, duties)
             self.changes.record_lock(outcome, duties)
+            self.changes.record_start(outcome, duties, now_s)
             self.retries.record_outcome(outcome, now_s)
             self.start_gate.record_outcome(job, outcome, duties)
             if self.crashes.record_outcome(job, outcome, duties, now_s):
@@ -405,10 +406,11 @@ class JobQueue:
             if awaits_target and (record.cancellation or now_s - since_s >= self.timing.lock_ttl_s):
                 job = replace(job, is_target_overdue=True)
                 awaits_target = False
+            is_delayed = awaits_target or duties.awaits_dependents(job, now_s - since_s)
             if self.start_gate.must_wait(job, duties, now_s - since_s):
                 self.backlog.early.add(sid)
                 self.workers.kept.discard(sid)
-            elif awaits_target or self.retries.is_start_paused(job, record, since_s, now_s):
+            elif is_delayed or self.retries.is_start_paused(job, record, since_s, now_s):
                 self.backlog.early.add(sid)
             jobs.append((since_s, -duties.resource_or_default(sid).priority, job))
         self.backlog.since_s = waiting_since_s

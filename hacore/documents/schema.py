@@ -384,6 +384,10 @@ class Status(msgspec.Struct, omit_defaults=True):
     """The nodes that have not returned since the last shutdown ended, and may still be booting."""
     replicas: dict[str, list[str]] = {}
     """By service: the names of its replicated data, for readers without drivers. See hacore.documents.node_reports."""
+    required_runs: dict[str, dict[str, str]] = {}
+    """By required service that runs: its ``LrmStatus.start_ids`` on each node. See hacore.manager.dependencies."""
+    dependent_stops: dict[str, str] = {}
+    """By service that must stop before it may run again: the required service whose run has ended."""
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
@@ -427,6 +431,8 @@ class LrmStatus(msgspec.Struct):
     """By request id: ``Outcome.health``, unless it is empty."""
     is_stop_overdue: bool = False
     """Whether a stop blocks the node's shutdown. It then gets no services, even while its mode is active for a thaw."""
+    start_ids: dict[str, str] = {}
+    """By service that others require: a text that changes with each of its starts here."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""

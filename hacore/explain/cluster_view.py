@@ -59,6 +59,7 @@ from hacore.manager.dry_run import (
     find_blocked_services,
     find_conflicts,
     find_delayed_returns,
+    find_shared_nodes,
     read_memory,
 )
 from hacore.manager.node_checks import NO_REPORT, read_checks
@@ -462,6 +463,11 @@ class ClusterView:
                 found=reports_on_new_service(snapshot, manager, sid),
             )
         return services
+
+    @cached_property
+    def shared_nodes(self) -> dict[str, str]:
+        """By service: the others on its node from which it is kept apart if possible."""
+        return find_shared_nodes(self.snapshot) if self.rules.unwanted_neighbors else {}
 
     @cached_property
     def restart_blockers(self) -> dict[str, str]:

@@ -42,6 +42,7 @@ from hacore.explain.cluster_view import (
 from hacore.manager.commands import is_shutdown_requested
 from hacore.manager.node_lifecycle import TimingChange, advise_refused_machine
 from hacore.manager.placement.filters import ROOM
+from hacore.manager.start_order import STOPPING_STATES, find_awaited_stops
 from hacore.protocol.tables.service_table import SERVICE
 
 COPY_WARNING_S = 86400.0
@@ -227,6 +228,10 @@ class WarningCode(StrEnum):
     """The service is not recovered, because no online node has a current replica."""
     WAITS_FOR_START_ORDER = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service waits for another service."""
+    STOPS_WITH_REQUIRED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service must stop, because one that it requires has ended, or is about to."""
+    WAITS_FOR_DEPENDENTS = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The stop, relocation or restart of the service waits for the stops of those that require it."""
     WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service is down or a request waits, because of an operation such as a backup or a package upgrade."""
     SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -241,6 +246,8 @@ class WarningCode(StrEnum):
     """The service returns to its preferred node later, because that node has failed recently."""
     COMPANIONS_APART = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs on another node than one with which it must stay, and neither is moving."""
+    SERVICES_NOT_APART = auto(), Subject.SERVICE, Severity.WARNING
+    """The service shares its node with one from which it is kept apart if possible."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -683,6 +690,7 @@ def _check_leases(view: ClusterView) -> Iterator[Condition]:
 def _check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     yield from _check_transition(view, sid, service)
     yield from _check_placement(view, sid, service)
+    yield from _check_relations(view, sid, service)
     if service.conflict:
         yield Condition(WarningCode.SERVICE_CONFLICT, sid, service.conflict)
     state_obstacles = list(_check_state(view, sid, service))
@@ -742,6 +750,20 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
             state = node.state or "unknown"
             problem = f"{sid} cannot run on {name}, which is in state {state}"
             yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
+
+
+def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
+    advice = "see `hacore rules`"
+    if required := view.manager.dependent_stops.get(sid):
+        problem = f"{sid} must stop, because it stops and restarts with {required}"
+        yield Condition(WarningCode.STOPS_WITH_REQUIRED, sid, problem, advice)
+    is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
+    if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
+        problem = f"{sid} stops after {' and '.join(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
+        yield Condition(WarningCode.WAITS_FOR_DEPENDENTS, sid, problem, advice)
+    if sid in view.shared_nodes:
+        yield Condition(WarningCode.SERVICES_NOT_APART, sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
 
 def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

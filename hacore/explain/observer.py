@@ -96,7 +96,7 @@ class MasterTransaction(NamedTuple):
         for change in changes:
             if change.table == "node":
                 yield _describe_node(base, change, snapshot, fencing_causes)
-        yield from _describe_services(base, services, snapshot)
+        yield from _describe_services(base, services, snapshot, after.get("dependent_stops", {}))
 
 
 def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
@@ -113,14 +113,16 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
     return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)
 
 
-def _describe_services(base: Entry, changes: Iterable[SubjectChange], snapshot: Snapshot) -> Iterator[Entry]:
+def _describe_services(
+    base: Entry, changes: Iterable[SubjectChange], snapshot: Snapshot, dependent_stops: Mapping[str, str]
+) -> Iterator[Entry]:
     """Yield one entry for all services with the same change and the same reasons."""
     alike: dict[bytes, tuple[Entry, list[str]]] = {}
     for change in changes:
         node, about = _get_source(change), _describe_states(change)
         if change.after["node"] != node:
             about["moved_to"] = change.after["node"]
-        if cause := _explain_stop(change, snapshot) or _explain_move(change, snapshot):
+        if cause := _explain_stop(change, snapshot, dependent_stops) or _explain_move(change, snapshot):
             about["cause"] = shorten(cause)
         entry = replace(base, event="service_state", node=node, about=about, rows=_dump_rows(change))
         alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
@@ -171,13 +173,15 @@ def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
     return "because an operator requested it" if is_requested else ""
 
 
-def _explain_stop(change: SubjectChange, snapshot: Snapshot) -> str:
+def _explain_stop(change: SubjectChange, snapshot: Snapshot, dependent_stops: Mapping[str, str]) -> str:
     """Return why the master stops a started service; "" if it does not."""
     if _list_states(change)[:2] != ["started", "request_stop"]:
         return ""
     requested = (snapshot[RESOURCES].value or {}).get(change.subject, {}).get("state", "started")
     if requested == "started" and is_shutdown_requested(snapshot):
         return "the cluster was shut down"
+    if requested == "started" and change.subject in dependent_stops:
+        return f"it stops and restarts with {dependent_stops[change.subject]}"
     return "an operator requested it"
 
 

@@ -11,13 +11,13 @@ refusals: see :mod:`hacore.manager.admission`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
 from hacore.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
-from hacore.documents.rules import compile_rules, find_newly_ignored, rules_of
+from hacore.documents.rules import CompiledRules, compile_rules, find_newly_ignored, rules_of
 from hacore.documents.schema import (
     RESOURCES,
     SETTINGS,
@@ -177,6 +177,10 @@ class Plan:
     """By service: what its new node has reported to lack."""
     reasons: Mapping[str, str] = field(default_factory=dict)
     """By unplaced service: why each remaining node cannot take it."""
+    waiting: Mapping[str, str] = field(default_factory=dict)
+    """By service that would be down because it requires another one: which one."""
+    not_apart: Mapping[str, str] = field(default_factory=dict)
+    """By service: the others with which it would share a node, although they are kept apart if possible."""
 
     @property
     def refused_commands(self) -> list[Mapping[str, JSON]]:
@@ -237,6 +241,8 @@ def plan(
         converged,
         {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
         shortages=_select_reasons(blocked, ROOM),
+        waiting=dict(sorted(_find_waiting(after).items() - _find_waiting(before).items())),
+        not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
         failed_checks=_select_reasons(homeless, REPLICA, NODE_CHECK),
         reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
         doubtful_starts={
@@ -245,6 +251,35 @@ def plan(
             if (lack := PREREQUISITES_REPORT.read(after, node).get(sid))
         },
     )
+
+
+def _find_waiting(snapshot: Snapshot) -> dict[str, str]:
+    return _find_unmet_requirements(status_of(snapshot), compile_rules(rules_of(snapshot), members_of(snapshot)))
+
+
+def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, str]:
+    """Return the dependents whose start waits, and for which service."""
+    records = status.services
+    return {
+        sid: f"requires {required}, which does not run"
+        for required, dependents in rules.required_by.items()
+        if not (required in status.required_runs and required in records and records[required].running)
+        for sid in dependents
+        if sid in records and records[sid].state == "started" and not records[sid].running
+    }
+
+
+def find_shared_nodes(snapshot: Snapshot) -> dict[str, str]:
+    """Return the running services that have an unwanted neighbor, and which. Raises DocumentError."""
+    view, shared = RoundState.from_snapshot("", snapshot, NodeObservations()), {}
+    for sid in filter(view.placement.is_running, view.rules.affected_services):
+        node = view.status.services[sid].node
+        leaders = view.placement.find_unwanted_neighbors(sid, node)
+        if others := [
+            it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
+        ]:
+            shared[sid] = f"shares {node} with {', '.join(others)}, although they are kept apart if possible"
+    return shared
 
 
 def _find_futile_recoveries(after: Snapshot, events: Collection[Event]) -> dict[str, str]:
@@ -334,7 +369,9 @@ def _run_until_idle(
     """
     events: list[Event] = []
     cache, snapshot = DecisionCache(), with_documents(snapshot, assume_passing(snapshot))
-    for _ in range(MAX_ROUNDS):
+    rules = cache.rules(snapshot, frozenset(members_of(snapshot)))
+    delayed: list[Event] = []
+    for _ in range(MAX_ROUNDS + 2 * len(rules.required_by)):  # each link of a chain stops, and starts
         status = status_of(snapshot)
         observations = _observe_nodes(snapshot, status, failed_nodes)
         if after_delays:
@@ -343,12 +380,24 @@ def _run_until_idle(
             return snapshot, tuple(events), True  # without a master nothing changes
         master = status.master if status.master in observations.online else min(observations.online)
         written, round_events = simulate_round(master, snapshot, observations, cache, describe=describe)
-        events += round_events
-        answered = _answer_requests(written, observations.online)
+        waiting = _find_unmet_requirements(cache.status(written), rules)
+        due, delayed = _delay_starts(round_events, delayed, waiting)
+        events += due
+        answered = _answer_requests(written, observations.online, rules, waiting)
         if answered is snapshot:
             return snapshot, tuple(events), True
         snapshot = answered
     return snapshot, tuple(events), False
+
+
+def _delay_starts(
+    new: Sequence[Event], delayed: list[Event], waiting: Collection[str]
+) -> tuple[list[Event], list[Event]]:
+    """Return the events that take effect now, and the starts that still wait. Drops obsolete starts."""
+    changed_since = {event.fields["sid"] for event in new if event.kind == "service_state"}
+    events = [*new, *(event for event in delayed if event.fields["sid"] not in changed_since)]
+    starts = [it for it in events if it.fields.get("to") == "started" and it.fields.get("sid") in waiting]
+    return [event for event in events if event not in starts], starts
 
 
 def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[str]) -> NodeObservations:
@@ -362,10 +411,14 @@ def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[s
     )
 
 
-def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
+def _answer_requests(
+    snapshot: Snapshot, online: Collection[str], rules: CompiledRules, waiting: Collection[str]
+) -> Snapshot:
     """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
-    service runs, unless it was already found."""
+    service runs, unless it was already found. The starts of ``waiting`` get no answer."""
     status = status_of(snapshot)
+    resources = resources_of(snapshot) if rules.required_by else {}
+    versions = {sid: it.restart_version for sid, it in resources.items() if sid in rules.required_by}
     published: dict[str, JSON] = {}
     unstarted = {
         record.request_id for record in status.services.values() if record.state == "new" and not record.arrived
@@ -374,11 +427,11 @@ def _answer_requests(snapshot: Snapshot, online: Collection[str]) -> Snapshot:
         old = lrm_of(snapshot, node)
         request_ids = {
             record.request_id
-            for record in status.services.values()
-            if record.node == node and record.state in _ANSWERED_STATES
+            for sid, record in status.services.items()
+            if record.node == node and record.state in _ANSWERED_STATES and sid not in waiting
         }
         mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
-        new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results})
+        new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results}, versions)
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         if new != old:
             published[lrm_key(node)] = dump(new)

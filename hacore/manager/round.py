@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from hacore.documents.schema import (
     ADMITTED,
     COMMANDS,
+    NOT_RUNNING_STATES,
     RESOURCES,
     STATUS,
     UNREADABLE,
@@ -29,6 +30,7 @@ from hacore.manager import commands, disarm_steps, nodes, services
 from hacore.manager.admission import admit
 from hacore.manager.commands import find_due_stops
 from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.dependencies import note_dependent_stops
 from hacore.manager.placement.selection import rebalance
 from hacore.manager.round_state import Event, NodeObservations, RoundState
 from hacore.protocol.catalog import TABLES
@@ -205,7 +207,11 @@ def _step_services(round_state: RoundState) -> None:
     another node can be fenced at once, all other services wait until that has happened.
     """
     round_state.due_stops = find_due_stops(round_state)
+    note_dependent_stops(round_state)
     round_state.begin_steps()
+    for sid in sorted(round_state.restarting):  # in one go, so that no other service takes its place
+        while _step_service(round_state, sid) and round_state.status.services[sid].state in NOT_RUNNING_STATES:
+            pass
     records = round_state.status.services
     sids = sorted(records)
     if round_state.budget.ranks:

@@ -123,6 +123,8 @@ class RoundState:
     """Nodes that are verified to be off, and whose lock has not been written since."""
     due_stops: frozenset[str] = frozenset()
     """The services that a shutdown of the cluster stops now."""
+    restarting: set[str] = field(default_factory=set)
+    """The dependents whose stop has just succeeded. They keep their memory: see :mod:`hacore.manager.dependencies`."""
     holders: set[str] = field(default_factory=set)
     """Nodes that were found in this round to have a service that was moved there without hacore."""
     new_failures: set[NodeFailure] = field(default_factory=set)
@@ -231,10 +233,13 @@ class RoundState:
             and last.condition is self.node_condition(record.node)
             and (last.version_of is None or last.version_of(self.placement, sid) == last.version)
             and sid not in self.pending
+            and sid not in self.status.dependent_stops
         )
 
     def add_skipped_step(self, sid: str, version_of: VersionFunction | None) -> None:
         """Record that a step changed nothing; ``version_of`` shows how far it depended on the placement."""
+        if sid in self.status.dependent_stops:
+            return
         record = self.status.services[sid]
         version = version_of(self.placement, sid) if version_of else ()
         condition = self.node_condition(record.node)
@@ -297,6 +302,13 @@ class RoundState:
 
     def lrm(self, node: str) -> LrmStatus:
         return self.lrms.get(node) or NO_LRM
+
+    def get_requested_state(self, sid: str) -> str:
+        """Return the configured state, unless a shutdown of the cluster or a dependency stops the service."""
+        if sid in self.due_stops:
+            return "disabled"
+        state = self.resources[sid].state
+        return "stopped" if state == "started" and sid in self.status.dependent_stops else state
 
     def is_managed(self, sid: str) -> bool:
         return sid in self.resources and self.resources[sid].state != "ignored"

@@ -63,7 +63,7 @@ class ServiceStep:
 
     @property
     def requested_state(self) -> str:
-        return "disabled" if self.sid in self.round_state.due_stops else self.resource.state
+        return self.round_state.get_requested_state(self.sid)
 
     def is_commanded_to(self, verb: str) -> bool:
         """Whether the pending command is ``verb``, to an online node other than the service's own."""
@@ -82,6 +82,8 @@ class ServiceStep:
     def lacks_room(self) -> bool:
         may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
         if may_run or self.requested_state != "started" or self.sid not in self.round_state.budget.wanted:
+            return False
+        if self.sid in self.round_state.restarting:
             return False
         placement, self.version_of = self.round_state.placement, Placement.overall_version
         if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
@@ -256,9 +258,9 @@ def _record_failed_cycle(case: ServiceStep) -> None:
 
 
 def _has_move_interrupted(case: ServiceStep) -> bool:
-    """Whether the failed move may have ended or paused a part of the service, as each attempt to stop it may."""
+    """Whether the failed move may have ended or paused a dependent or a part of the service, as each stop may."""
     if case.old.state == "relocate":
-        return case.answer in {"stuck", "unknown"}
+        return case.answer in {"stuck", "unknown"} or case.sid in case.round_state.rules.required_by
     problem = case.condition.lrm.problems.get(case.sid)
     return case.old.request_id in case.condition.lrm.not_running or bool(problem and problem.has_interrupted)
 

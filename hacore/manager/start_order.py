@@ -5,17 +5,24 @@ The LRM delays the job of such a start. The protocol allows any job to be late, 
 The master's record is no evidence that a service runs: after a power failure it is still "running" until the node has
 booted and checked, or is fenced. So the LRM of the earlier service checks that service for each start that waits, and
 publishes the request ids of these starts in ``LrmStatus.cleared``.
+
+In the same way, the LRM delays the planned stop of a service that others require: see
+:mod:`hacore.manager.dependencies`. That wait has a time limit, because the service is not monitored meanwhile.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
 from hacore.documents.rules import StartOrder, close_transitively, find_cycles, rules_of
 from hacore.documents.schema import Status, lrm_of, status_of
+from hacore.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.protocol.requests import Snapshot
+
+STOPPING_STATES = frozenset({"request_stop", "relocate"})
+_AWAITED_STATES = STOPPING_STATES | {"started", "migrate", "new"}
 
 
 @dataclass(frozen=True)
@@ -70,6 +77,22 @@ def _has_cleared(snapshot: Snapshot, status: Status, sid: str, request_id: str) 
         return False
     lrm = lrm_of(snapshot, record.node)
     return lrm.results.get(record.request_id) == "success" and request_id in lrm.cleared.get(sid, ())
+
+
+def find_awaited_stops(status: Status, sid: str, required_by: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
+    """Return the dependents for which a planned stop of the service waits, each with the longest wait in seconds.
+
+    It does not wait for one that is frozen, in error, or on an offline node.
+    """
+    is_unnoticed = sid in status.required_runs  # the master has not noted the dependents yet
+    return {
+        dependent: wait_s
+        for dependent, wait_s in required_by.get(sid, {}).items()
+        if (is_unnoticed or dependent in status.dependent_stops)
+        and (record := status.services.get(dependent))
+        and record.state in _AWAITED_STATES
+        and status.nodes.get(record.node) in HEALTHY_NODE_STATES
+    }
 
 
 def describe_waits(snapshot: Snapshot) -> dict[str, str]:

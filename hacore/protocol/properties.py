@@ -200,6 +200,9 @@ CALM = PropertyDeclaration(
     "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards. "
     "The history names that reason.",
 )
+DEPENDENTS_FOLLOW = PropertyDeclaration(
+    "DependentsFollow", "A service does not run on after one that it requires has been stopped or started again."
+)
 
 # ------------------------------------------------------------------------------- possibilities: the model reaches them
 

@@ -65,8 +65,7 @@ _build_tree = cache(lambda table, state: build_tree(TABLES[table].by_state[state
 
 
 def _map_requests(round_state: RoundState) -> Values:
-    states = {sid: resource.state for sid, resource in round_state.resources.items()}
-    states |= dict.fromkeys(round_state.due_stops, "disabled")
+    states = {sid: round_state.get_requested_state(sid) for sid in (*round_state.resources, *round_state.due_stops)}
     return {
         "requested_state": {(s,): state for s, state in states.items()},
         "maintenance_requested": {(n,): True for n in round_state.status.maintenance},

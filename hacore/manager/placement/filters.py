@@ -438,6 +438,8 @@ class Placement:
 
     def depends_on_all_services(self, sid: str) -> bool:
         """Whether the move of a service that shares no rule with this one may open a node for it, or evict it."""
+        if self.rules.leader_of(sid) in self.rules.unwanted_neighbors:  # it depends on where these can go
+            return True
         for node_filter in FILTERS:
             if not node_filter.depends_on_all_services:
                 continue
@@ -454,6 +456,34 @@ class Placement:
             return nodes
         highest = max((rule.nodes.get(node, -1) for node in nodes), default=-1)
         return frozenset(node for node in nodes if rule.nodes.get(node, -1) == highest)
+
+    def find_unwanted_neighbors(self, sid: str, node: str) -> list[str]:
+        """Return the leaders of the services on the node from which this one is kept apart if possible."""
+        leaders = self.rules.unwanted_neighbors.get(self.rules.leader_of(sid), ())
+        return sorted(leader for leader in leaders if self._find_destination(leader) == node)
+
+    def _find_destination(self, leader: str) -> str:
+        """Return the node on which companions are, or to which one is moving. A failing one drives no service away."""
+        occupants = (self._occupied.get(sid) for sid in self.rules.companions(leader))
+        routes = [it.nodes for it in occupants if it and not it.is_trying and it.state not in {"fence", "recovery"}]
+        return max(routes, key=len)[-1] if routes else ""
+
+    def keep_least_shared(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes that have the fewest unwanted neighbors."""
+        if not (leaders := self.rules.unwanted_neighbors.get(self.rules.leader_of(sid))):
+            return nodes
+        counts = Counter(map(self._find_destination, leaders))
+        fewest = min((counts[node] for node in nodes), default=0)
+        return frozenset(node for node in nodes if counts[node] == fewest)
+
+    def is_in_transit(self, sid: str) -> bool:
+        """Whether the service or a companion is being moved or stopped."""
+        states = (self._occupied.get(it, _NOWHERE).state for it in self.rules.companions(sid))
+        return any(state in {*_STATES_USING_TARGET, "request_stop"} for state in states)
+
+    def is_started(self, sid: str) -> bool:
+        """Whether a service that a rule names is in state started on an online node."""
+        return self._occupied.get(sid, _NOWHERE).state == "started"
 
     def avoided_nodes(self, sid: str) -> frozenset[str]:
         """The nodes that have failed recently, or on which the service or a companion could not be started."""
@@ -551,10 +581,14 @@ class Placement:
             companions[0],
         )
 
+    def get_home(self, sid: str) -> str:
+        """Return the node that the service has left because of maintenance; "" if there is none."""
+        return self._records[sid].maintenance_node if sid in self._records else ""
+
     def home_counts(self, sid: str, record: ServiceRecord) -> Counter[str]:
         """By node: how many of the service and its companions left it because of maintenance."""
-        others = (self._records.get(companion) for companion in self.rules.companions(sid) if companion != sid)
-        return Counter(each.maintenance_node for each in (record, *others) if each and each.maintenance_node)
+        others = (self.get_home(companion) for companion in self.rules.companions(sid) if companion != sid)
+        return Counter(filter(None, (record.maintenance_node, *others)))
 
     def companion_counts(self, sid: str) -> dict[str, int]:
         """By node: how many companions of the service are there, or are moving there."""

@@ -6,7 +6,8 @@ and a step that would leave no candidate is skipped, so a preference never costs
 
 1. With ``next``, nodes on which the service has failed are excluded, even if no candidate is left.
 2. With ``stay``, nodes that have failed recently are avoided: see :meth:`Placement.avoided_nodes`.
-3. Of the remaining nodes, those that no rule avoids are kept, and of these the ones of the highest priority.
+3. Of the remaining nodes, those with the fewest services from which this one is kept apart if possible are kept. Of
+   these, those that no rule avoids are kept, and of these the ones of the highest priority.
 4. If the service or a companion left one of them because of maintenance, the service returns there.
 5. If companions are on some of them, only the node with most companions is kept (then the first by name).
 6. With ``stay``, the service stays on its node if that is a candidate.
@@ -68,7 +69,11 @@ def choose_node(
             if not failback:
                 return most_frequent(companions, candidates - avoided or candidates) or current
         candidates = candidates - avoided or candidates
-    candidates = placement.keep_preferred(sid, candidates)
+    least_shared = placement.keep_least_shared(sid, candidates)
+    is_crowded = strategy == "stay" and current in candidates - least_shared and companions.keys() <= {current}
+    if is_crowded and _awaits_neighbor(sid, current, least_shared, placement):
+        least_shared = frozenset({current})
+    candidates = placement.keep_preferred(sid, least_shared)
     if strategy == "stay" and current in placement.online and placement.checks.lacks_evidence(sid, current, candidates):
         candidates = frozenset({current})
     if home := most_frequent(placement.home_counts(sid, record), candidates):
@@ -78,6 +83,42 @@ def choose_node(
     if strategy == "stay" and current in candidates:
         return current
     return placement.choose_best(strategy, sid, current, candidates)
+
+
+def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Placement) -> bool:
+    """Whether the service stays for now, because an unwanted neighbor is in transit, or should leave instead."""
+    own_rank = _rank_for_leaving(sid, node, targets, placement)
+    for leader in placement.find_unwanted_neighbors(sid, node):
+        if placement.is_in_transit(leader):
+            return True
+        for other in placement.rules.companions(leader):
+            if not (placement.is_started(other) and placement.resource(other).failback):
+                continue
+            usable = _keep_without_outage(other, placement.candidates(other), placement)
+            better = placement.keep_least_shared(other, usable - placement.avoided_nodes(other) | {node})
+            can_leave = node not in better and placement.can_start_again(other)
+            if can_leave and _rank_for_leaving(other, node, better, placement) > own_rank:
+                return True
+    return False
+
+
+def _rank_for_leaving(
+    sid: str, node: str, targets: frozenset[str], placement: Placement
+) -> tuple[bool, bool, bool, int, int, str]:
+    """Return the rank among unwanted neighbors, of which the highest leaves the node.
+
+    The criteria: it prefers a target anyway; it does not prefer this node; it does not run yet; it has a lower
+    priority; it has fewer companions. Otherwise the last by name leaves.
+    """
+    companions, preferred = placement.rules.companions(sid), placement.keep_preferred(sid, targets | {node})
+    return (
+        node not in preferred or any(placement.get_home(it) in preferred for it in companions),
+        preferred != {node},
+        not any(map(placement.is_running, companions)),
+        -max(placement.resource(it).priority for it in companions),
+        -len(companions),
+        companions[0],
+    )
 
 
 def _keep_equipped(
@@ -205,7 +246,7 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
     for sid, bundle, source in bundles:
         equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
-        preferred = placement.keep_preferred(sid, equipped | {source})
+        preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
         shares = placement.load.shares(placement.load.demand(bundle))
         source_index = indices[source]

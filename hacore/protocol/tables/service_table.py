@@ -48,7 +48,9 @@ transaction by the row ``crm.master.write``.
 """
 
 WANT_STARTED = Fact(
-    "WANT_STARTED", FactSource.READ, "The requested state is started, and no shutdown of the cluster stops the service."
+    "WANT_STARTED",
+    FactSource.READ,
+    "The requested state is started, and neither a shutdown of the cluster nor a dependency stops the service.",
 )
 WANT_DISABLED = Fact(
     "WANT_DISABLED", FactSource.READ, "The requested state is disabled, or a shutdown of the cluster stops the service."

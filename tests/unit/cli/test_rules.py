@@ -107,6 +107,7 @@ def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: 
         ("new proc:x", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
         ("new proc:x --on node1 --apart", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
         ("new proc:x proc:y --apart --strict", "--strict requires --on"),
+        ("new proc:x proc:y --together --if-possible", "--if-possible requires --apart"),
         ("new proc:x --on node1=high", "write NODE or NODE=PRIORITY"),
         ("new --apart", "Missing argument 'SERVICE...'"),
     ],
@@ -167,3 +168,33 @@ def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
     cluster.put("rules", {id_: rule})  # as an earlier version has accepted it
     cluster.run_ok("rules", "add", "other", "proc:db", "--avoid", "node1")
     cluster.run_ok("rules", "remove", id_)
+
+
+def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:app": resource("node1"), "proc:db": resource("node2")})
+    output = cluster.run_ok("rules", "add", "needs", "proc:app", "--requires", "proc:db", "--timeout", "20")
+    assert output == "added needs: proc:app requires proc:db\n"
+    assert cluster.value(RULES)["needs"].items() >= {"restart": True, "strict": True, "timeout_s": 20}.items()
+    events = cluster.run_json("plan", "node-down", "node2")["events"]
+    assert [event["sid"] for event in events if event.get("to") == "started"] == ["proc:db", "proc:app"]
+    assert [
+        " ".join(line.split()) for line in cluster.run_ok("plan", "service", "proc:db", "stopped").splitlines()
+    ] == [
+        "service proc:db is stopped on node2",
+        "service proc:app is stopped on node1",
+        "waits proc:app requires proc:db, which does not run",
+    ]
+
+
+def test_plan_failures_follows_dependencies_and_preferences(cluster: FakeCluster, tmp_path: Path) -> None:
+    def find_losses() -> list[tuple[list[str], list[str]]]:
+        (file := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
+        losses = json.loads(cluster.run("plan", "failures", str(file), "--json").stdout)["losses"]
+        return [(loss["nodes"], loss["services"]) for loss in losses]
+
+    cluster.put(RESOURCES, {sid: resource("node1") for sid in ("proc:a", "proc:b", "proc:c")})
+    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart", "--if-possible")
+    cluster.run_ok("rules", "add", "needs", "proc:b", "--requires", "proc:a")
+    assert find_losses() == []
+    cluster.run_ok("rules", "add", "pin", "proc:a", "--on", "node1", "--strict")
+    assert find_losses() == [(["node1"], ["proc:a"]), (["node1"], ["proc:b"])]

@@ -212,6 +212,16 @@ EXAMPLES: dict[WarningCode, Example] = {
         documents=make_rule("resource-affinity", affinity="positive", resources=[WEB, "proc:db"])
         | make_report("node2", "1"),
     ),
+    WarningCode.SERVICES_NOT_APART: Example(
+        status={"services": {WEB: RUNNING, "proc:db": RUNNING}},
+        documents=make_rule("resource-affinity", affinity="negative", strict=False, resources=[WEB, "proc:db"]),
+    ),
+    WarningCode.STOPS_WITH_REQUIRED: in_state("request_stop", status={"dependent_stops": {WEB: "proc:db"}}),
+    WarningCode.WAITS_FOR_DEPENDENTS: Example(
+        config={"version": 1, "restart_version": 1},
+        status={"services": {WEB: RUNNING, "proc:app": RUNNING}, "dependent_stops": {"proc:app": WEB}},
+        documents=make_rule("start-order", resources=["proc:app"], after=[WEB], restart=True),
+    ),
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),

@@ -23,7 +23,9 @@ from hacore.protocol import properties
 from hacore.protocol.table import Table
 
 MAX_RUNS = 200
-OPERATION_PROPERTIES = {it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM)}
+OPERATION_PROPERTIES = {
+    it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM, properties.DEPENDENTS_FOLLOW)
+}
 
 
 @dataclass(frozen=True)

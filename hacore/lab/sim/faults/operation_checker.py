@@ -1,8 +1,9 @@
-"""Check that a simulated cluster serves its operators: the properties Truth, Availability and Calm.
+"""Check that a simulated cluster serves its operators: the properties Truth, Availability, Calm and DependentsFollow.
 
 Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
 the simulated machines with ``status``, ``why waiting`` and the metrics.
 Calm is checked for each decision of a master, against the documents that this master has read.
+DependentsFollow is checked with Availability, against the starts that workers have really made.
 
 Rules and memory are interpreted here once more, because the code of placement must not judge itself.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import product
 from typing import Any, TypeVar
 
@@ -36,6 +37,7 @@ from hacore.documents.schema import (
     parse_memory,
     resources_of,
     settings_of,
+    started_version,
     static_stats_of,
     status_of,
 )
@@ -52,7 +54,7 @@ from hacore.lab.sim.skip_idle import advance, state_fingerprint
 from hacore.manager.dry_run import with_documents
 from hacore.manager.node_checks import read_checks
 from hacore.protocol import properties
-from hacore.protocol.requests import Committed, Request, RowDecision, RowFired, Snapshot
+from hacore.protocol.requests import Committed, Request, RestartMembers, RowDecision, RowFired, Snapshot, Start
 
 NEEDS_OPERATOR = frozenset(
     {
@@ -90,7 +92,7 @@ class WrittenRules:
         return {id_: it for id_, it in self._rules.items() if isinstance(it, kind) and sids.intersection(it.resources)}
 
     def _find_related(self, sids: set[str], affinity: str) -> set[str]:
-        rules = self.select(ResourceAffinity, sids).values()
+        rules = [rule for rule in self.select(ResourceAffinity, sids).values() if rule.strict]
         return {sid for rule in rules if rule.affinity == affinity for sid in rule.resources} - sids
 
     def find_companions(self, sid: str) -> set[str]:
@@ -106,6 +108,20 @@ class WrittenRules:
 
     def list_prerequisites(self, sid: str) -> list[str]:
         return [earlier for rule in self.select(StartOrder, {sid}).values() if rule.strict for earlier in rule.after]
+
+    def list_dependencies(self) -> list[tuple[str, str]]:
+        """Return each dependent with each service that it requires."""
+        rules = [rule for rule in self._rules.values() if isinstance(rule, StartOrder) and rule.restart]
+        return [pair for rule in rules for pair in product(rule.resources, rule.after)]
+
+    def find_separating(self, sid: str, source: str, *placements: Status) -> Iterator[str]:
+        """Yield the rules that keep the service apart if possible from one that is on the source in a placement."""
+        companions = self.find_companions(sid)
+        present = {it for status in placements for it, record in status.services.items() if record.node == source}
+        for id_, rule in self.select(ResourceAffinity, companions).items():
+            others = {*rule.resources} - companions
+            if not rule.strict and any(present & self.find_companions(other) for other in others):
+                yield id_
 
     def allows(self, sid: str, node: str) -> bool:
         return not any(self.find_broken(sid, node))
@@ -125,7 +141,8 @@ class WrittenRules:
             "positive": any(other in companions - {sid} and place != node for other, place in places),
             "negative": any((rival, node) in places | sources for rival in self.find_rivals(sid)),
         }
-        yield from (id_ for id_, rule in self.select(ResourceAffinity, companions).items() if is_broken[rule.affinity])
+        rules = self.select(ResourceAffinity, companions)
+        yield from (id_ for id_, rule in rules.items() if rule.strict and is_broken[rule.affinity])
 
     def find_preferring(self, sid: str, source: str, target: str) -> Iterator[str]:
         """Yield the rules by which the target is better than the source."""
@@ -138,13 +155,78 @@ class WrittenRules:
                 yield id_
 
 
+class DependencyWatch:
+    """Follows the real starts and ends of services, to show when a dependent may stop, and when it must."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self._sim, self._operator = sim, Operator(sim)
+        self._started_s: dict[str, float] = {}
+        self._interrupted_s: dict[str, float] = {}
+        """By service: when it was last started, repaired, seen down, or about to be stopped."""
+        self._stopped_s: dict[str, float] = {}
+        """By dependent: when a master last stopped it."""
+        self._bound_s: dict[tuple[str, str], float] = {}
+        """By dependent and required service: since when both have been recorded as running under the rule."""
+
+    def record_start(self, request: Start | RestartMembers) -> None:
+        self._interrupted_s[request.sid] = self._sim.now
+        if isinstance(request, Start):
+            self._started_s[request.sid] = self._sim.now
+            self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair[0] != request.sid}
+
+    def excuse_starts(self, node: Node) -> None:
+        """Forget the starts on a node that has a new LRM, because the old one may not have published them."""
+        restarted = {pair for pair in self._bound_s if pair[1] in node.running and self._has_restarted(pair)}
+        self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair not in restarted}
+
+    def _has_restarted(self, pair: tuple[str, str]) -> bool:
+        return pair in self._bound_s and self._started_s.get(pair[1], 0.0) > self._bound_s[pair]
+
+    def record_decision(self, before: Snapshot) -> None:
+        """Follow the documents on which a master has decided."""
+        pairs, bound_s, self._bound_s = WrittenRules(before).list_dependencies(), self._bound_s, {}
+        records, resources = (status_of(before).services, resources_of(before)) if pairs else ({}, {})
+        for pair in filter((records.keys() & resources).issuperset, pairs):
+            sid, required = pair
+            record = records[required]
+            is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
+            if (
+                is_restart_due
+                or record.state in {"request_stop", "relocate"}
+                or not self._operator.find_nodes(required)
+            ):
+                self._interrupted_s[required] = self._sim.now
+            if pair in bound_s or (record.running and records[sid].running and self._operator.is_running(*pair)):
+                self._bound_s[pair] = bound_s.get(pair, self._sim.now)
+
+    def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
+        """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
+        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self._sim.now
+        return [
+            f"it stops and restarts with {required}"
+            for dependent, required in WrittenRules(before).list_dependencies()
+            if dependent == sid and self._interrupted_s.get(required, 0.0) > since_s
+        ]
+
+    def find_survivors(self, view: ClusterView) -> Iterator[str]:
+        """Yield the dependents that a working master leaves running, although it can see that they must stop."""
+        for sid, required in filter({*view.services}.issuperset, WrittenRules(view.snapshot).list_dependencies()):
+            if not (view.has_master and view.services[sid].running):
+                continue
+            if view.services[required].state in NOT_RUNNING_STATES:
+                yield f"{sid} runs without {required}"
+            elif view.services[required].running and self._has_restarted((sid, required)):
+                yield f"{sid} has not restarted with {required}"
+
+
 class OperationChecker:
-    """Raises ViolationError if Truth, Availability or Calm is violated. ``limit_s`` is the time that they allow."""
+    """Raises ViolationError if one of the properties is violated. ``limit_s`` is the time that they allow."""
 
     def __init__(self, sim: Simulator, limit_s: float) -> None:
         self.sim, self.limit_s, self.operator = sim, limit_s, Operator(sim)
         self._rows: dict[Node, Sequence[RowDecision]] = {}
         """The rows of the last decision of each node's CRM."""
+        self._dependencies = DependencyWatch(sim)
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -157,11 +239,16 @@ class OperationChecker:
 
     def check_truth(self) -> None:
         """Check that services and nodes are as shown, and that no service is down without a warning."""
+        self._check_soon(properties.TRUTH, self._find_untruths)
+
+    def _check_soon(
+        self, checked: properties.PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
+    ) -> None:
         for _ in range(MAX_LAG_S):
-            if not (untruth := next(self._find_untruths(self.read_view()), "")):
+            if not (violation := next(find_violations(self.read_view()), "")):
                 return
             self.sim.run(1.0)
-        self.sim.checker.fail(properties.TRUTH, untruth)
+        self.sim.checker.fail(checked, violation)
 
     def _find_untruths(self, view: ClusterView) -> Iterator[str]:
         if view.needs_master and not view.has_master:
@@ -225,6 +312,7 @@ class OperationChecker:
         for remedies_left in range(MAX_REMEDIES, -1, -1):
             self._await_reaction()
             self.check_truth()
+            self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
             view = self.read_view()
             if not (down := [sid for sid in view.services if self._is_needlessly_down(view, sid)]):
                 return
@@ -323,8 +411,10 @@ class OperationChecker:
     # -------------------------------------------------------------------------------------------------------- calm
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
-        """Follow the decisions of masters."""
-        if type(request) is RowFired and request.decisions:
+        """Follow the starts of services, and the decisions of masters."""
+        if type(request) is Start or type(request) is RestartMembers:
+            self._dependencies.record_start(request)
+        elif type(request) is RowFired and request.decisions:
             self._rows[process.node] = request.decisions
         elif type(answer) is Committed and STATUS in (writes := getattr(request, "writes", {})):
             rows = self._rows.pop(process.node, ())
@@ -333,12 +423,16 @@ class OperationChecker:
     def _check_decision(self, decision: MasterTransaction) -> None:
         """Check that each running service that is stopped or moved has a reason, and that the history names it."""
         old, new = (decision.seen[STATUS].value or {}).get("services", {}), decision.status.get("services", {})
+        self._dependencies.record_decision(decision.seen)
         for sid, record in old.items():
             if not (record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES):
                 continue
             change = f"{sid} ran on {record['node']}, and is in state {new[sid]['state']}"
             status = status_of(with_documents(decision.seen, {STATUS: decision.status}))
-            if not (reasons := list(_find_reasons(decision.seen, status, sid))):
+            reasons = list(_find_reasons(decision.seen, status, sid))
+            if new[sid]["state"] == "request_stop":
+                reasons += self._dependencies.explain_stop(decision.seen, sid)
+            if not reasons:
                 self.sim.checker.fail(properties.CALM, f"{change} without a reason")
             entries = decision.describe(Entry(0, status.master, ""), {})
             history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
@@ -348,7 +442,8 @@ class OperationChecker:
                 )
 
     def on_daemon_started(self, process: SimProcess) -> None:
-        """Ignore the event."""
+        if process.kind == "lrm":
+            self._dependencies.excuse_starts(process.node)
 
     def on_node_off(self, node: Node, reason: str) -> None:
         """Ignore the event."""
@@ -411,6 +506,8 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
     if can_resume and sid not in PREREQUISITES_REPORT.read(before, new.target):
         yield from _find_optional_reasons(before, sid, new.target)
+        if resources[sid].failback:
+            yield from (f"rule {id_}:" for id_ in rules.find_separating(sid, old.node, status_of(before), status))
 
 
 def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[str]:

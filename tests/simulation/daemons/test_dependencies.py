@@ -1,0 +1,209 @@
+"""Dependencies and a service's own crash limit, with the real daemons in the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from hacore.daemons.assignments import StatusChanges
+from hacore.documents.rules import ResourceAffinity, Rule, StartOrder
+from hacore.documents.schema import STATIC_STATS, Resource
+from hacore.explain.conditions import WarningCode
+from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore.lab.sim.node_state import SimProcess
+from hacore.lab.sim.state_checker import ViolationError
+from hacore.protocol.requests import Request, Start, Stop
+from tests.simulation.daemons.test_lasting_faults import GIB, CheckedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = traced_in_long_tests
+SIDS = APP, DB, WEB = "ct:app", "vm:db", "ct:web"
+STARTS = ["start db", "start app", "start web"]
+STOPS = ["stop web", "stop app", "stop db"]
+
+
+class Chain(CheckedCluster):
+    """WEB on n3 requires APP on n1, which requires DB on n2."""
+
+    def __init__(self, timeout_s: float = 300.0, **rules: Rule) -> None:
+        super().__init__(*SIDS)
+        app = StartOrder([APP], [DB], timeout_s, restart=True)
+        self.set_rules(app=app, web=StartOrder([WEB], [APP], restart=True), **rules)
+        self.sim.run(8)
+        self.actions: list[str] = []
+        self.sim.before_request = self._record_action
+
+    def _record_action(self, _: SimProcess, request: Request[Any]) -> None:
+        if isinstance(request, Start | Stop):
+            self.actions.append(f"{type(request).__name__.lower()} {request.sid.partition(':')[2]}")
+
+    def change(self, sid: str, **changes: Any) -> None:
+        self.operator.configure(sid, replace(self.operator.resources[sid], **changes))
+
+    def crash(self, sid: str = DB) -> None:
+        self.sim.services.crash(self.operator.find_nodes(sid)[0], sid, sid)
+
+    def await_restart(self) -> None:
+        self.wait_until(120, lambda: "start web" in self.actions and self.operator.is_running(*SIDS))
+        self.sim.run(8)
+
+
+def stop_and_start(chain: Chain) -> None:
+    chain.give(f"stop {DB} 10")
+    chain.wait_until(60, lambda: chain.actions == STOPS)
+    chain.sim.run(5)
+    assert chain.list_warnings(APP) == [WarningCode.WAITS_FOR_START_ORDER]
+    chain.operator.request(DB, "started")
+
+
+def shut_down_and_resume(chain: Chain) -> None:
+    chain.give("shutdown-cluster")
+    chain.wait_until(60, lambda: chain.actions == STOPS)
+    chain.give("resume-cluster")
+
+
+def relocate(chain: Chain) -> None:
+    chain.give(f"relocate {DB} n3")
+
+
+def restart(chain: Chain) -> None:
+    chain.change(DB, version=1, restart_version=1)
+
+
+def restart_and_replace_master(chain: Chain) -> None:
+    restart(chain)
+    chain.wait_until(30, lambda: bool(chain.actions))
+    chain.sim.pause(chain.get_daemon(master := chain.operator.find_master(), "crm"), 60)
+    chain.wait_until(60, lambda: chain.operator.find_master() != master)
+
+
+@pytest.mark.parametrize(
+    "change", [stop_and_start, shut_down_and_resume, relocate, restart, restart_and_replace_master]
+)
+def test_planned_stop_comes_after_those_of_dependents(change: Callable[[Chain], None]) -> None:
+    chain = Chain()
+    change(chain)
+    chain.await_restart()
+    assert chain.actions == STOPS + STARTS
+
+
+def crash_without_store(chain: Chain) -> None:
+    for node in chain.sim.nodes.values():
+        node.store_refuses = True
+    chain.sim.run(3)
+    chain.crash()
+    chain.wait_until(30, lambda: "start db" in chain.actions)
+    chain.sim.run(3)
+    for node in chain.sim.nodes.values():
+        node.store_refuses = False
+
+
+def crash_while_disarmed(chain: Chain) -> None:
+    chain.give("disarm-ha freeze")
+    chain.crash()
+    chain.give("arm-ha")
+
+
+def lose_node(chain: Chain) -> None:
+    chain.sim.power_off("n2", "power")
+
+
+def reboot_node(chain: Chain) -> None:
+    chain.sim.shut_down("n2", "reboot")
+
+
+@pytest.mark.parametrize("fault", [Chain.crash, crash_without_store, crash_while_disarmed, lose_node, reboot_node])
+def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None]) -> None:
+    chain = Chain()
+    fault(chain)
+    chain.await_restart()
+    assert [action for action in chain.actions if action in STARTS] == STARTS
+
+
+def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
+    chain = Chain()
+    chain.sim.services.unresponsive.add(DB)
+    chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
+    chain.sim.services.unresponsive.clear()
+    chain.sim.run(8)
+    for command in (f"migrate {DB} n3", "disarm-ha freeze", "arm-ha"):
+        chain.give(command)
+    assert chain.operator.find_nodes(DB) == ["n3"]
+    chain.operator.request(DB, "ignored")
+    chain.sim.run(8)
+    assert chain.actions == []
+
+
+def test_companions_leave_for_a_maintenance_and_return() -> None:
+    chain = Chain(near=ResourceAffinity([APP, WEB], "positive"), far=ResourceAffinity([APP, DB], "negative"))
+    [home] = chain.operator.find_nodes(APP)
+    for verb in ("enable", "disable"):
+        chain.actions.clear()
+        chain.give(f"{verb}-node-maintenance {home}")
+        chain.await_restart()
+        assert chain.actions == STOPS[:2] + STARTS[1:]
+    assert chain.sim.services.running[home] == {APP, WEB}
+
+
+def test_stop_waits_only_until_the_timeout() -> None:
+    chain = Chain(timeout_s=20)
+    chain.change(APP, lock="backup")
+    chain.give(f"stop {DB} 10")
+    assert chain.operator.find_nodes(DB)
+    assert chain.list_warnings(DB) == [WarningCode.WAITS_FOR_DEPENDENTS]
+    chain.wait_until(60, lambda: not chain.operator.find_nodes(DB))
+
+
+def test_dependents_run_on_while_a_backup_delays_the_move() -> None:
+    chain = Chain()
+    chain.change(DB, lock="backup")
+    chain.sim.run(10)
+    relocate(chain)
+    assert chain.actions == []
+    chain.change(DB, lock="")
+    chain.await_restart()
+
+
+def test_dependent_keeps_its_memory_even_on_an_overcommitted_node() -> None:
+    chain = Chain()
+    chain.sim.write(STATIC_STATS, {"nodes": {name: {"maxcpu": 1, "maxmem": GIB} for name in chain.sim.nodes}})
+    chain.change(APP, memory="2G")
+    chain.crash()
+    chain.await_restart()
+
+
+def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
+    chain = Chain()
+    crash_while_disarmed(chain)
+    with pytest.raises(ViolationError, match=f"DependentsFollow: {APP} has not restarted with {DB}"):
+        chain.checker.check_availability()
+
+
+def test_checker_finds_a_needless_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.manager.dependencies.STOPPING_STATES", {"migrate"})
+    with pytest.raises(ViolationError, match=f"Calm: {APP} ran on n1"):
+        Chain().give(f"migrate {DB} n3")
+
+
+@pytest.mark.parametrize(("crash_limit", "crashes"), [(1, 1), (0, 3), (4, 4)])
+def test_service_leaves_its_node_at_its_own_crash_limit(crash_limit: int, crashes: int) -> None:
+    cluster = CheckedCluster(APP)
+    cluster.operator.configure(APP, Resource("n1", crash_limit=crash_limit))
+    for _ in range(crashes):
+        cluster.sim.run(2)
+        assert cluster.operator.find_nodes(APP) == ["n1"]
+        cluster.sim.services.crash("n1", APP, APP)
+        cluster.wait_until(30, lambda: cluster.operator.is_running(APP))
+    assert cluster.is_running_elsewhere(APP, "n1")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(20))
+def test_rules_hold_among_random_faults(seed: int) -> None:
+    rules = ("requires", "requires", "spread", "together", "prefer")
+    faults = ("crash", "restart", "relocate", "migrate", "maintenance", "power", "shutdown", "update", "failing")
+    FaultRun(seed, assign_round_robin(4, 3), fault_kinds=rules + faults).run()
