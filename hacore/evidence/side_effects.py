@@ -190,7 +190,8 @@ def find_rivals(scene: Scene) -> dict[SideEffect, set[str]]:
     rivals = {}
     for found, suspicion in find_suspects(scene).items():
         theirs = {name: level for name, levels in appeared.items() if (level := levels.get(found))}
-        if all(level <= suspicion for level in theirs.values()):
+        # A service that merely started at that time fits a late workload no better than the engine's client does.
+        if all(level <= max(suspicion, Suspicion.DURING_START) for level in theirs.values()):
             rivals[found] = {name for name, level in theirs.items() if level == suspicion}
     return rivals
 

@@ -177,3 +177,9 @@ def test_kill_never_clears_more_than_an_orderly_stop(
 ) -> None:
     now = scene(own, new, **others)
     assert find_remains(now, stop) <= find_remains(now, discount_stop(own, stop)[1])
+
+
+@pytest.mark.parametrize(("theirs", "remains"), [(Suspicion.DURING_START, {A}), (REQUEST, set())])
+def test_late_container_is_left_only_to_a_service_that_asked_for_one(theirs: Suspicion, remains: set[Any]) -> None:
+    found = scene(record({}), [A], "docker run db", other=record({A: theirs}))
+    assert find_remains(found, StopBeginning()) == remains
