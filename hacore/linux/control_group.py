@@ -22,6 +22,7 @@ from hashlib import blake2b
 from pathlib import Path
 
 from hacore.linux import procfs
+from hacore.linux.tasks import share_calls
 
 # ENODEV: the cgroup was removed after the file was opened. EOPNOTSUPP: a threaded cgroup, whose processes are listed by
 # its parent.
@@ -42,7 +43,7 @@ class ControlGroup:
         return self.path.resolve() / "cgroup.procs" if self.exists() else None
 
     def exists(self) -> bool:
-        return (self.path / "cgroup.procs").exists()
+        return os.access(f"{self.path}/cgroup.procs", os.F_OK)
 
     def is_populated(self) -> bool:
         """Whether any process is in the cgroup or below it. Zombies do not count."""
@@ -75,7 +76,8 @@ class ControlGroup:
     def remove(self) -> None:
         """Remove the cgroup and the link to it, unless a process has entered the cgroup again."""
         with suppress(OSError):
-            for directory in _walk(os.path.realpath(self.path)):
+            cgroup = self.path.readlink() if self.path.is_symlink() else self.path
+            for directory in _walk(str(cgroup)):
                 Path(directory).rmdir()
             self.path.unlink(missing_ok=True)
 
@@ -93,9 +95,14 @@ def find_linked_cgroup(link: Path, name: str) -> ControlGroup:
 
 def _default_path(link: Path, name: str) -> Path | None:
     """Return where the cgroup behind ``link`` is created; None if this process has no control group."""
-    parent = find_cgroup("self")
+    parent = _find_own_cgroup()
     # Nodes on the same machine have services of the same name, so the digest depends on the node's directory.
     return parent and parent / f"{name}-{blake2b(os.fsencode(link), digest_size=4).hexdigest()}"
+
+
+@share_calls
+def _find_own_cgroup() -> Path | None:
+    return find_cgroup("self")
 
 
 def create_cgroup(link: Path, name: str) -> Path | None:

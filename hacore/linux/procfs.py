@@ -17,7 +17,7 @@ import signal
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import lru_cache
 from pathlib import Path
 
 from hacore.linux.clock import now_s
@@ -219,7 +219,10 @@ def read_bytes(path: Path | str) -> bytes:
     # A file object needs twice as many system calls, each of which hands the interpreter to another thread.
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        return b"".join(iter(partial(os.read, descriptor, READ_BYTES), b""))
+        content = b""
+        while more := os.read(descriptor, READ_BYTES):
+            content += more
+        return content
     finally:
         os.close(descriptor)
 

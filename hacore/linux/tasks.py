@@ -18,10 +18,11 @@ import threading
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from functools import wraps
+from contextvars import ContextVar
+from functools import partial, wraps
 from math import inf
 from queue import SimpleQueue
-from typing import Generic, ParamSpec, TypeVar
+from typing import Any, Generic, ParamSpec, TypeVar
 
 from hacore.linux.clock import now_s
 
@@ -230,31 +231,52 @@ class BackgroundWriter:
                 task()
 
 
+_reused: ContextVar[dict[Hashable, Any] | None] = ContextVar("reused", default=None)
+
+
+@contextmanager
+def reuse_shared_calls() -> Iterator[None]:
+    """During the block, give the calling thread the first result of each function with :func:`share_calls` again."""
+    token = _reused.set({})
+    try:
+        yield
+    finally:
+        _reused.reset(token)
+
+
 def share_calls(function: Callable[P, A]) -> Callable[P, A]:
     """Decorate a function: all threads that arrive during one call get the result of the next, and must not change it.
 
     The arguments must be hashable. If a call raises an exception, each thread that has waited for it tries on its own.
     """
     turn, joining = threading.Lock(), threading.Lock()
-    next_calls: dict[Hashable, tuple[threading.Event, list[A]]] = {}
+    # Unlike an event, a lock wakes the waiting threads one by one, so that they do not compete for the interpreter.
+    next_calls: dict[Hashable, tuple[threading.Lock, list[A]]] = {}
 
-    @wraps(function)
-    def call(*arguments: P.args, **options: P.kwargs) -> A:
-        key, own = (arguments, *options.items()), (threading.Event(), list[A]())
-        with joining:
-            has_ended, results = next_calls.setdefault(key, own)
-        if has_ended is own[0]:
-            try:
+    def join(key: Hashable, call: Callable[[], A]) -> A:
+        own = threading.Lock()
+        with own:
+            with joining:
+                unfinished, results = next_calls.setdefault(key, (own, []))
+            if unfinished is own:
                 with turn:
                     with joining:
                         del next_calls[key]
-                    results.append(function(*arguments, **options))
-            finally:
-                has_ended.set()
-        has_ended.wait()
-        return results[0] if results else function(*arguments, **options)
+                    results.append(call())
+        with unfinished:
+            if results:
+                return results[0]
+        return call()
 
-    return call
+    @wraps(function)
+    def share(*arguments: P.args, **options: P.kwargs) -> A:
+        key, reused = (function, arguments, *options.items()), _reused.get()
+        results: dict[Hashable, A] = {} if reused is None else reused
+        if key not in results:
+            results[key] = join(key, partial(function, *arguments, **options))
+        return results[key]
+
+    return share
 
 
 def drain(queue: deque[A]) -> tuple[A, ...]:

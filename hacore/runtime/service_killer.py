@@ -7,7 +7,7 @@ examined and killed in threads, because a disk or an agent may hang beyond the d
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,13 +19,14 @@ from hacore.drivers.services import Config, ServiceError
 from hacore.drivers.services.execution import OperationThread
 from hacore.drivers.services.execution.helper_process import Orphans, find_commands
 from hacore.drivers.services.local_host import LocalHost
+from hacore.drivers.services.registry import needs_no_commands
 from hacore.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.evidence.reset import find_reset_reasons, list_declarations
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SeenStorage
-from hacore.linux.tasks import Task
+from hacore.linux.tasks import Task, reuse_shared_calls
 from hacore.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.reports.collectors import Collector
@@ -58,10 +59,22 @@ class Examiner:
         def examine(job: Job) -> None:
             survivors[job.sid] = find_survivor(self._host, job)
 
-        tasks = [Task(f"examine {job.sid}", partial(examine, job)) for job in jobs]
-        Task.start_together(tasks, is_urgent=until_s is not None)  # simultaneous examinations share their scans
-        for task in tasks:
-            task.wait(until_s)
+        def examine_apart(others: Iterable[Job], *further: Task) -> None:
+            tasks = [*further, *(Task(f"examine {job.sid}", partial(examine, job)) for job in others)]
+            Task.start_together(tasks, is_urgent=until_s is not None)  # simultaneous examinations share their scans
+            for task in tasks:
+                task.wait(until_s)
+
+        def examine_in_turn() -> None:
+            with reuse_shared_calls():
+                for job in quick.values():
+                    if find_survivor(self._host, job) == "":
+                        survivors[job.sid] = ""
+            # Only a new survey shows whether a side effect belonged to another service, which has stopped since.
+            examine_apart(job for job in quick.values() if job.sid not in survivors)
+
+        quick = {job.sid: job for job in jobs if needs_no_commands(job.sid)}
+        examine_apart((job for job in jobs if job.sid not in quick), Task("examine", examine_in_turn))
         return survivors.copy()
 
 

@@ -23,6 +23,7 @@ from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
 from hacore.linux.procfs import read_bytes
+from hacore.linux.tasks import share_calls
 from hacore.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
 from hacore.operations.host import ServiceHost, StartRecords
 from hacore.operations.service import Service
@@ -125,13 +126,19 @@ def _locate_dpkg() -> Path:
     return Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"))
 
 
-def _observe_dpkg(sid: str) -> PackageActivity | None:
-    """Read dpkg's database without taking its locks, which would make apt fail. Raises OSError."""
+@share_calls
+def _read_dpkg() -> tuple[bool, list[dict[str, str]], bool]:
+    """Return whether dpkg is locked, the entries of its unfinished packages, and whether it has just worked."""
     database = _locate_dpkg()
     # apt keeps the first lock between its runs of dpkg. Without a lock, nothing will finish an unfinished package.
     has_lock = is_locked(database / "lock-frontend", 0) or is_locked(database / "lock", 0)
     unfinished = _list_unfinished(database) if has_lock else []
-    has_just_worked = abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
+    return has_lock, unfinished, abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
+
+
+def _observe_dpkg(sid: str) -> PackageActivity | None:
+    """Read dpkg's database without taking its locks, which would make apt fail. Raises OSError."""
+    has_lock, unfinished, has_just_worked = _read_dpkg()
     if not (has_lock or has_just_worked):
         return None
     relations = ",".join(entry.get(field, "") for entry in unfinished for field in ("Depends", "Pre-Depends"))

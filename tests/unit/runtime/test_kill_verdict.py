@@ -12,6 +12,7 @@ import pytest
 
 from hacore.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
 from hacore.linux.clock import now_s
+from hacore.linux.tasks import share_calls
 from hacore.operations.driver import Config, Containment, NotInstalledError, Part, ServiceError
 from hacore.operations.service import Service, is_kill_complete
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
@@ -112,6 +113,21 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNode:
 
 
 # ---------------------------------------------------------------------------------------------- reasons for a reset
+
+
+def test_commands_share_one_survey_but_a_finding_needs_a_new_one(node: FakeNode) -> None:
+    surveys = Mock(
+        side_effect=[Containment(False, "a mount of a service that has stopped since"), Containment(True, "")]
+    )
+    survey = share_calls(surveys)
+    node.findings = {"new": survey, "other": lambda: survey() and Containment(True, "")}
+    assert (node.find_reasons(JOB, OTHER), surveys.call_count) == ("", 2)
+
+
+def test_other_types_are_examined_at_the_same_time(node: FakeNode) -> None:
+    both = threading.Barrier(2)
+    node.findings["new"] = lambda: Containment(True, str(both.wait(10)))
+    assert node.find_reasons(replace(JOB, sid="ocf:a"), replace(JOB, sid="ocf:b")) == ""
 
 
 def test_workers_are_cancelled_before_declared_services_are_examined(node: FakeNode) -> None:
