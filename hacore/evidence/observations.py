@@ -97,6 +97,8 @@ class UnitLinks(NamedTuple):
     triggered_by: tuple[str, ...] = ()
     pulls_in: tuple[str, ...] = ()
     """The units that it wants, requires, upholds or is bound to."""
+    jobs: tuple[str, ...] = ()
+    """Only for the timer that a service names: the unit that it activates, and the configured one if that differs."""
 
 
 class TopProcess(NamedTuple):

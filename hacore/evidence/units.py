@@ -6,12 +6,15 @@ The service is the named unit with its *parts*:
 - its helpers: service units that it pulls in, and that require it or are bound to it. With a dependency in only one
   direction, a unit is a client, or may serve others;
 - the sockets and paths that activate it;
+- if it is a timer, its *job*: the unit that it activates;
 - and the parts of these parts.
 
 It has ended when all of them are down. It works while the named unit and the service units among the parts that it
 pulls in are active, and have their main processes. ``ActiveState`` alone does not show that: a unit with
 ``RemainAfterExit=yes`` stays active without a process, and one without ``MainPID`` while any child lives. So each node
 keeps a :class:`UnitMemory` of the main processes that it has seen.
+
+A timer works while it is active, whether its job is idle, runs or has failed: a restart or a move might repeat the job.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
     parts = set(list_parts(name, links))
 
     def is_own(part: str) -> bool:
-        return all(owner in parts for owner in links[part].part_of if is_service(owner))
+        return part in links[name].jobs or all(owner in parts for owner in links[part].part_of if is_service(owner))
 
     return follow(name, lambda part: filter(is_own, _list_direct_parts(links[part])))
 
@@ -63,7 +66,7 @@ def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
 def _list_direct_parts(links: UnitLinks) -> list[str]:
     helpers = [name for name in links.required_by if name in links.pulls_in and is_service(name)]
     triggers = filter(is_trigger, links.triggered_by)
-    return [*links.consists_of, *helpers, *triggers]
+    return [*links.consists_of, *helpers, *triggers, *links.jobs]
 
 
 def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
@@ -76,6 +79,10 @@ def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
 
 def is_service(name: str) -> bool:
     return name.endswith(".service")
+
+
+def is_timer(name: str) -> bool:
+    return name.endswith(".timer")
 
 
 def is_trigger(name: str) -> bool:
@@ -226,7 +233,7 @@ def interpret(observation: Units) -> list[Evidence]:
     found.append(Report("running", "" if is_crash else "; ".join(map(_describe, remaining))))
     if any(map(is_changing, needed)):
         return [*found, PendingStart()]
-    if not any(unit.pids or unit.main_pid for unit in needed):
+    if not any(unit.pids or unit.main_pid or is_timer(unit.name) for unit in needed):
         return [*found, Unmonitored()]
     main_pids = [pid for unit in needed for pid in update_memory(unit).main_pids if _is_alive(unit, pid)]
     return [*found, *(MainProcess(is_alive=True, pid=pid) for pid in main_pids)]
@@ -247,6 +254,8 @@ def explain_failed_start(units: Sequence[Unit]) -> str:
 
 def _list_needed(units: Sequence[Unit]) -> list[Unit]:
     """Return the named unit, and the service units that its start should have left running."""
+    if is_timer(units[0].name):
+        return [units[0]]
     by_name = {unit.name: unit for unit in units}
     names = follow(units[0].name, lambda name: by_name.keys() & by_name[name].links.pulls_in)
     parts = [by_name[name] for name in names[1:] if is_service(name)]
@@ -293,7 +302,7 @@ def _join_pids(pids: Collection[int], limit: int = 5) -> str:
 #
 # A dependency alone starts nothing: a disabled wrapper still wants its instance, and each helper is bound to its
 # server. So dependencies are followed up to a unit that is enabled, active, or the target of the boot. The service's
-# own parts and the units that hacore has started do not count for being active.
+# own parts, the units that hacore has started, and the jobs of its timers do not count for being active.
 
 
 @dataclass(frozen=True, slots=True)
@@ -368,7 +377,9 @@ class _Search:
 
     def is_running_by_itself(self, name: str) -> bool:
         links = self._links[name]
-        return links.is_boot_target or (links.is_active and not links.is_managed)
+        timers = [self._links[it] for it in links.started_by if is_timer(it) and it in self._links]
+        is_managed = links.is_managed or any(timer.is_managed for timer in timers)
+        return links.is_boot_target or (links.is_active and not is_managed)
 
     def list_chain_starters(self, name: str) -> list[str]:
         """Return the real starters that can themselves be stopped and disabled."""

@@ -37,7 +37,8 @@ class GroupType(ServiceType):
         for part in parts:
             if issubclass(find_type(part.sid), GroupType):
                 raise ServiceError(f"{part.sid}: unknown type 'group' for a member; groups cannot be nested")
-            if "." in part.sid or _name(part.sid) == "members":
+            stem = part.sid.removesuffix(".timer") if part.sid.startswith("unit:") else part.sid
+            if "." in stem or _name(part.sid) == "members":
                 raise ServiceError(f"{sid}: rename {part.sid}; a member's name cannot contain a dot or be 'members'")
             if not isinstance(part.config, Mapping):
                 raise ServiceError(f"{sid}: write the settings of {part.sid} as --set {_name(part.sid)}.KEY=VALUE")

@@ -119,6 +119,8 @@ class Services:
     """By node and running service: the parts that do not run."""
     empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose ``unit`` is still active after the crash of its instance."""
+    stopped_timers: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a timer that was stopped outside hacore. Its job continues, so the service still runs."""
     hung: set[tuple[str, str]] = field(default_factory=set)
     """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
     never_healthy: set[tuple[str, str]] = field(default_factory=set)
@@ -141,6 +143,7 @@ class Services:
         return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
 
     def _set_running_parts(self, node: str, sid: str, parts: Collection[str]) -> None:
+        self.stopped_timers.discard((node, sid))
         self.hung -= {(node, name_part(sid, part)) for part in list_parts(sid) if part not in parts}
         if parts:
             self.running[node].add(sid)
@@ -150,7 +153,10 @@ class Services:
             self.down_parts.pop((node, sid), None)
 
     def crash(self, node: str, sid: str, part: str) -> None:
-        """End one part without a stop."""
+        """End one part without a stop. A timer leaves its job running."""
+        if sid.endswith(".timer") and self.is_running(node, sid):
+            self.stopped_timers.add((node, sid))
+            return
         if part.startswith("unit:") and part in self.running_parts(node, sid):
             self.empty_wrappers[node].add(sid)
         self._end(node, sid, part)

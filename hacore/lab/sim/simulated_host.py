@@ -35,7 +35,7 @@ from hacore.evidence.observations import (
 )
 from hacore.evidence.side_effects import SideEffect
 from hacore.evidence.storage import Barriers, find_pending_writes
-from hacore.evidence.units import StartLinks, find_starters, list_own_parts, list_relevant
+from hacore.evidence.units import StartLinks, find_starters, is_timer, list_own_parts, list_relevant
 from hacore.lab.sim.cluster_state import list_parts, name_part
 from hacore.lab.sim.mirror import Mirror, Replica
 from hacore.lab.sim.node_state import Node, SimProcess
@@ -88,7 +88,7 @@ def name_instance(sid: str, config: Mapping[str, JSON]) -> str:
 
 def survives_migration(sid: str) -> bool:
     """Whether the service keeps running if a migration is requested. A container is stopped first."""
-    return not sid.startswith("ct:")
+    return not sid.startswith(("ct:", "unit:"))
 
 
 MAX_STEP_S = 0.4
@@ -276,6 +276,17 @@ _RUNNING_UNITS = {
 }
 _CRASHED_UNITS = {**_RUNNING_UNITS, _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], state="failed")}
 
+_IDLE_JOB = Unit("job.service", "inactive", type="oneshot")
+_RUNNING_JOB = replace(_IDLE_JOB, state="activating", has_job=True, pids=frozenset({1}))
+_JOB_PHASES = (_IDLE_JOB, _RUNNING_JOB, replace(_IDLE_JOB, state="failed"))
+"""The job of an active timer is in each of these for one second."""
+
+
+def _observe_timer(state: str, job: Unit) -> Observations:
+    timer = Unit("job.timer", state, links=UnitLinks(jobs=(job.name,)))
+    parts = list_own_parts(timer.name, {timer.name: timer.links, job.name: job.links})
+    return (Units([unit for unit in (timer, job) if unit.name in parts]),)
+
 
 def _find_service(sid: str, config: Config) -> str:
     """Return the group of a part, or else the service itself. All groups have parts with the same ids."""
@@ -337,6 +348,10 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
         is_running = part in self._services.running_parts(self.node, service)
         if not part.startswith("unit:"):
             return _RUNS if is_running else _HAS_ENDED
+        if is_timer(part):
+            if is_running and (self.node, service) not in self._services.stopped_timers:
+                return _observe_timer("active", _JOB_PHASES[int(self._sim.unskipped_s) % len(_JOB_PHASES)])
+            return _observe_timer("inactive", _RUNNING_JOB if is_running else _IDLE_JOB)
         has_crashed = service in self._services.empty_wrappers[self.node]
         units = _RUNNING_UNITS if is_running else _CRASHED_UNITS if has_crashed else _ENDED_UNITS
         return (Units([units[name] for name in list_own_parts(_WRAPPER, _LINKS)]),)

@@ -48,6 +48,16 @@ def test_exit_notices_hasten_restarts_but_not_a_crash_loop() -> None:
     assert "ct:1" not in node.running
 
 
+def test_timer_is_left_alone_and_stays_while_its_job_cannot_be_stopped() -> None:
+    timer = "unit:1.timer"
+    cluster = SimulatedCluster(timer)
+    cluster.assert_never(30, lambda: bool(cluster.sim.store[lrm_key("n1")].value.get("exits")))
+    cluster.sim.services.stuck.add(timer)
+    cluster.sim.services.crash("n1", timer, timer)
+    cluster.operator.give_command(f"relocate {timer} n2")
+    cluster.assert_never(30, lambda: cluster.operator.find_nodes(timer) != ["n1"])
+
+
 def test_false_exit_notice_leaves_the_service_alone() -> None:
     cluster = SimulatedCluster()
     for node in cluster.sim.nodes.values():

@@ -328,9 +328,9 @@ def test_unit_that_can_never_be_a_service_is_refused(sid: str, reason: str) -> N
         validate(sid, {})
 
 
-@pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.timer", "unit:shop.target"])
+@pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.path", "unit:shop.target"])
 def test_other_kinds_of_units_are_refused(sid: str) -> None:
-    with pytest.raises(ServiceError, match="must be the name of a systemd service, not a"):
+    with pytest.raises(ServiceError, match="must be the name of a systemd service or timer, not a"):
         validate(sid, {})
 
 

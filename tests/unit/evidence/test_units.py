@@ -228,3 +228,26 @@ def test_remains_are_named_unless_the_unit_has_crashed() -> None:
 def test_main_process_outside_the_control_group_is_monitored(is_alive: bool) -> None:
     unit = replace(INSTANCE, pids=frozenset(), is_main_alive=is_alive)
     assert (MainProcess(is_alive=True, pid=7) in find(unit).observations) == is_alive
+
+
+def test_job_belongs_to_its_timer_although_it_is_part_of_another_unit() -> None:
+    links = {**LINKS, "it.timer": UnitLinks(jobs=("shared.service",))}
+    assert list_own_parts("it.timer", links) == ["it.timer", "shared.service"]
+
+
+@pytest.mark.parametrize(
+    ("job", "without_timer"),
+    [
+        (INACTIVE, "stopped"),
+        (replace(INACTIVE, state="failed"), "stopped"),
+        (replace(INACTIVE, has_job=True), "broken"),
+        (replace(INSTANCE, state="activating", has_job=True), "broken"),
+        (INSTANCE, "broken"),
+    ],
+)
+def test_job_counts_only_for_the_end_of_a_timer(job: Unit, without_timer: str) -> None:
+    timer = Unit("it.timer", "active", links=UnitLinks(pulls_in=(job.name,), jobs=(job.name,)))
+    found = find(timer, job)
+    assert found.state == "running"
+    assert not any(isinstance(it, PendingStart | Unmonitored | MainProcess) for it in found.observations)
+    assert find(replace(timer, state="inactive"), job).state == without_timer

@@ -2,7 +2,9 @@
 
     {"unit": "nginx.service", "stop_timeout_s": 90}
 
-Both are optional: ``unit:nginx`` is ``nginx.service``.
+Both are optional: ``unit:nginx`` is ``nginx.service``. ``unit:backup.timer`` is that timer with its job,
+``backup.service``. Any other job must be named in the setting ``job``, because the master reads no unit files, and must
+keep two services from sharing a job.
 
 The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.evidence.units` decides
 which units these are, whether they work, and whether they have ended. A start requests only the named unit, which pulls
@@ -51,6 +53,7 @@ from hacore.evidence.units import (
     is_changing,
     is_down,
     is_service,
+    is_timer,
     is_trigger,
     lacks_stop_request,
     outlives_processes,
@@ -85,8 +88,9 @@ KILL_WAIT_S = 10.0
 """How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
 POLL_INTERVAL_S = 0.1
 
-_UNIT_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}\.service\Z"
-_OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|timer|path|target|slice|scope|device)\Z")
+_STEM_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}"
+_UNIT_PATTERN, _JOB_PATTERN = rf"{_STEM_PATTERN}\.(service|timer)\Z", rf"{_STEM_PATTERN}\.service\Z"
+_OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|path|target|slice|scope|device)\Z")
 _MACHINE_TARGET = re.compile(
     r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
 )
@@ -96,17 +100,22 @@ class UnitSettings(TypeSettings, frozen=True):
     """The settings of a ``unit`` service."""
 
     unit: Annotated[
-        str, Meta(pattern=_UNIT_PATTERN, description="the name of a systemd service, such as nginx.service")
+        str, Meta(pattern=_UNIT_PATTERN, description="the name of a systemd service or timer, such as nginx.service")
     ] = ""
     """By default, it follows from the service's id: see :func:`unit_name`."""
+    job: Annotated[
+        str, Meta(pattern=_JOB_PATTERN, description="the service that the timer activates, such as backup.service")
+    ] = ""
+    """By default, it has the name of the timer."""
 
 
 class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
     """Manages the ``unit`` services of one node."""
 
     usage = (
-        "unit:NAME   the systemd unit NAME.service; disable it, so that only hacore starts it",
-        "              unit",
+        "unit:NAME   the systemd unit NAME.service, or as unit:NAME.timer a timer with its job;",
+        "              disable it, so that only hacore starts it",
+        "              unit; job, if the timer's Unit= is not NAME.service",
     )
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
@@ -116,17 +125,21 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         """Raise :class:`ServiceError` for an invalid unit name, an unknown key or an invalid timeout."""
         if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
             advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
-            raise ServiceError(f"{sid}: 'unit' must be the name of a systemd service, not a .{other[1]}; {advice}")
+            problem = f"'unit' must be the name of a systemd service or timer, not a .{other[1]}"
+            raise ServiceError(f"{sid}: {problem}; {advice}")
         UnitSettings.parse(sid, config)
-        if (name := unit_name(sid, config)).endswith("@.service"):
-            raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
-        if name == unit_hold.HACORE_UNIT:
-            raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
+        if "job" in config and not is_timer(unit_name(sid, config)):
+            raise ServiceError(f"{sid}: only a timer has a 'job'; remove that setting, or add unit:NAME.timer")
+        for name in SystemdDriver.list_exclusive_uses(sid, config):
+            if name.endswith(("@.service", "@.timer")):
+                raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
+            if name == unit_hold.HACORE_UNIT:
+                raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
 
     @staticmethod
     def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-        """Return the unit's name."""
-        return [unit_name(sid, config)]
+        """Return the unit's name, and for a timer also that of its job."""
+        return [name for name in (unit_name(sid, config), _name_job(sid, config)) if name]
 
     @staticmethod
     def can_continue_elsewhere(sid: str, config: Config) -> bool:
@@ -146,7 +159,10 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         with as_service_error(sid):
             reader = self._open(sid, config)
             units = reader.read()
-            if any(map(outlives_processes, _select_relevant(units))):
+            relevant = _select_relevant(units)
+            if reader.job:  # a oneshot job is meant to end with its processes
+                relevant = [unit for unit in relevant if unit.remains_after_exit]
+            if any(map(outlives_processes, relevant)):
                 return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
             if failure := next(filter(None, map(explain_failed_stop, units)), ""):
                 return Containment(False, failure)
@@ -166,13 +182,15 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search systemd, the containers and guests that the unit's commands name, and those that it has started.
 
-        Raises :class:`NoSuchServiceError` if the unit does not exist, or is masked.
+        Raises :class:`NoSuchServiceError` if the unit does not exist, is masked, or is an unsuitable timer.
         """
         with as_service_error(sid):
             reader = self._open(sid, config)
             units = reader.read()
-            _require_loaded(reader)
-            named = starters.check_commands(*_describe_start(reader.named))
+            _require_loaded(sid, reader.name, reader.named)
+            if reader.job:
+                _check_timer(reader)
+            named = starters.check_commands(*_describe_start(reader.executing))
             started = starters.check_workloads(self._footprint(reader).list_own_workloads())
             return Starters.join([_check_systemd_starters(reader, units), named, started])
 
@@ -216,10 +234,10 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
 
     def _start_unit(self, reader: UnitReader, units: Sequence[Unit]) -> None:
         footprint, began_s = self._footprint(reader), now_s()
-        requests = starters.find_requests(*_describe_start(reader.named))
+        requests = starters.find_requests(*_describe_start(reader.executing))
         with footprint.watch_start(*reader.properties, hands_over=outlives_processes(units[0]), requests=requests):
             systemctl.call(reader.sid, "start", "--no-block", "--", units[0].name)
-            while any(map(is_changing, units := reader.read())) and now_s() < began_s + START_WAIT_S:
+            while any(map(is_changing, _select_started(units := reader.read()))) and now_s() < began_s + START_WAIT_S:
                 if reader.named["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
                     footprint.observe(_join_pids(units))
                 pause(POLL_INTERVAL_S)
@@ -236,7 +254,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
 
     def _hold(self, sid: str, units: Sequence[Unit]) -> None:
         try:
-            unit_hold.hold(sid, [unit.name for unit in units if is_service(unit.name) and not is_down(unit)])
+            unit_hold.hold(sid, [unit.name for unit in _select_holdable(units) if not is_down(unit)])
         except ServiceError as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
@@ -247,7 +265,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         reader = self._open(sid, config)
         units, footprint = self._begin_stop(reader)
         _request_stop(reader, units)
-        unit_hold.release(sid, [*filter(is_service, reader.properties)])
+        unit_hold.release(sid, [unit.name for unit in _select_holdable(units)])
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
             reader.remember(units, record_stop_progress)
@@ -282,7 +300,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         return _finish_stop(reader, units, footprint, now_s())
 
     def _open(self, sid: str, config: Config) -> UnitReader:
-        return UnitReader(self.home, sid, unit_name(sid, config))
+        return UnitReader(self.home, sid, unit_name(sid, config), _name_job(sid, config))
 
     def _footprint(self, reader: UnitReader) -> Footprint:
         return Footprint(self.home, reader.sid, "\n".join(map(_join_start_commands, reader.properties.values())))
@@ -291,7 +309,8 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         """Record what can be seen only while the units run."""
         units = reader.remember(reader.read_with_shared(), record_stop_request)
         footprint = self._footprint(reader)
-        if running := [unit for unit in units if is_service(unit.name) and unit.state in {"active", "reloading"}]:
+        running = [unit for unit in units if is_service(unit.name) and unit.state in {"active", "reloading"}]
+        if running or (reader.job and _join_pids(units)):  # a oneshot job is activating until it ends
             for properties in (reader.properties[unit.name] for unit in running):
                 began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
                 footprint.include_period(began_s, ended_s + TICK_S)
@@ -300,22 +319,43 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
 
 
 def unit_name(sid: str, config: Config) -> str:
-    """Return the unit's name. Raises :class:`ServiceError` if it is not the name of a service unit."""
-    default = f"{sid.partition(':')[2].removesuffix('.service')}.service"
+    """Return the unit's name. Raises :class:`ServiceError` if it is not the name of a service unit or a timer."""
+    name = sid.partition(":")[2]
+    default = name if is_service(name) or is_timer(name) else f"{name}.service"
     unit: str = UnitSettings.get(sid, {"unit": default, **config}, "unit")
     return unit
 
 
-def _require_loaded(reader: UnitReader) -> None:
-    subject, state = f"{reader.sid}: {reader.name}", reader.named["LoadState"]
+def _name_job(sid: str, config: Config) -> str:
+    """Return the configured job of a timer; "" for a service unit. Raises :class:`ServiceError`."""
+    if not is_timer(unit := unit_name(sid, config)):
+        return ""
+    job: str = UnitSettings.get(sid, {"job": f"{unit.removesuffix('.timer')}.service", **config}, "job")
+    return job
+
+
+def _check_timer(reader: UnitReader) -> None:
+    """Raise :class:`NoSuchServiceError` unless the timer stays active, and can activate the configured job."""
+    subject, job = f"{reader.sid}: {reader.name}", " ".join(split_names(reader.named, "Triggers"))
+    if not is_service(job):
+        raise NoSuchServiceError(f"{subject} activates {job}, whose end hacore cannot verify; name a service in Unit=")
+    if job != reader.job:
+        raise NoSuchServiceError(f"{subject} activates {job}, not {reader.job}; give it the setting job={job}")
+    if reader.named["RemainAfterElapse"] == "no":
+        raise NoSuchServiceError(f"{subject} would be restarted after its last run; remove RemainAfterElapse=no")
+    _require_loaded(reader.sid, job, reader.executing)
+
+
+def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
+    subject, state = f"{sid}: {name}", properties["LoadState"]
     if state == "not-found":
         raise NoSuchServiceError(
             f"{subject} does not exist on this node; install it, or find its name with `systemctl list-unit-files`"
         )
     if state == "masked":
-        raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {reader.name}`")
+        raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {name}`")
     if state != "loaded":
-        raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {reader.name}`")
+        raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
 
 
 def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
@@ -329,8 +369,18 @@ def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starte
 
 
 def _select_relevant(units: Sequence[Unit]) -> list[Unit]:
-    """Return the named unit, and the parts that are not down."""
-    return [units[0], *(unit for unit in units[1:] if not is_down(unit))]
+    """Return the named unit, the parts that are not down, and a job, which its timer may start at any time."""
+    return [units[0], *(unit for unit in units[1:] if not is_down(unit) or unit.name in units[0].links.jobs)]
+
+
+def _select_started(units: Sequence[Unit]) -> Sequence[Unit]:
+    """Return the units for which a start waits. The job of a timer may run for hours."""
+    return units[:1] if is_timer(units[0].name) else units
+
+
+def _select_holdable(units: Sequence[Unit]) -> list[Unit]:
+    """Return the units that get a hold. That of a running job would keep a restart of hacore waiting."""
+    return [units[0], *(unit for unit in _select_started(units)[1:] if is_service(unit.name))]
 
 
 def _has_failures(properties: UnitProperties) -> bool:
@@ -368,11 +418,14 @@ def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
 def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
     """Queue the stops of the sockets and paths, and that of the named unit, which systemd extends to the other parts.
 
-    A unit that is down is included, because an interrupted start may just be reaching systemd.
+    A job outlives the stop of its timer, so its own stop follows. A unit that is down is included, because a start may
+    just be reaching systemd.
     """
     names = [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]
-    if reader.named["LoadState"] == "loaded" or units[0].state not in STOPPED_STATES:
-        names.append(units[0].name)
+    for name in (units[0].name, *units[0].links.jobs):
+        properties = reader.properties[name]
+        if properties["LoadState"] == "loaded" or properties["ActiveState"] not in STOPPED_STATES:
+            names.append(name)
     if names:
         systemctl.call(reader.sid, "stop", "--no-block", "--", *names)
 

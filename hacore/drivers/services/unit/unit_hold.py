@@ -45,8 +45,9 @@ def stop_at_once(sid: str, units: Collection[str]) -> None:
 
 
 def name_hold(unit: str) -> str:
-    """Return the name of the hold of a service unit."""
-    return f"hacore-hold-{unit.replace('@', ':')}"  # with @, it would be the instance of a template
+    """Return the name of the hold of a service unit or a timer."""
+    stem = unit.removesuffix(".service").replace("@", ":")  # with @, it would be the instance of a template
+    return f"hacore-hold-{stem}.service"
 
 
 def _list_held(sid: str, units: Collection[str]) -> list[str]:

@@ -42,7 +42,7 @@ _PROPERTIES = (
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
     *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic", "StateChangeTimestampMonotonic"),
     *("User", "WorkingDirectory", "Environment", "EnvironmentFiles", "FragmentPath", "SourcePath"),
-    *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy"),
+    *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy", "Triggers", "RemainAfterElapse"),
     *START_COMMANDS,
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
@@ -61,11 +61,11 @@ class _Record(msgspec.Struct):
 class UnitReader:
     """Reads the unit ``name`` and its parts, for one operation on the service ``sid``.
 
-    All methods raise OSError and :class:`ServiceError`.
+    ``job`` is the configured job of a timer, else "". All methods raise OSError and :class:`ServiceError`.
     """
 
-    def __init__(self, home: Path, sid: str, name: str) -> None:
-        self.sid, self.name, self._path = sid, name, service_file(home, sid, ".units")
+    def __init__(self, home: Path, sid: str, name: str, job: str) -> None:
+        self.sid, self.name, self.job, self._path = sid, name, job, service_file(home, sid, ".units")
         self.properties: dict[str, UnitProperties] = {}
         """By unit, as of the last reading. The named unit is the first."""
         self._memories = _read_memories(self._path)
@@ -74,6 +74,11 @@ class UnitReader:
     def named(self) -> UnitProperties:
         """The properties of the named unit."""
         return next(iter(self.properties.values()))
+
+    @property
+    def executing(self) -> UnitProperties:
+        """The properties of the unit with the commands: the job of a timer, or else the named unit."""
+        return self.properties.get(self.job, self.named)
 
     def read(self) -> list[Unit]:
         """Return the unit and its own parts."""
@@ -84,16 +89,22 @@ class UnitReader:
     def read_with_shared(self) -> list[Unit]:
         """Return the unit and all its parts, including those of this reader's earlier readings."""
         earlier = [*self.properties][1:]
-        shown = self._show([self.name, *dict.fromkeys([*earlier, *_last_parts.get(self.name, ())])])
-        unit = next(iter(shown))
-        parts = _complete(
-            shown, self._show, lambda: list_parts(unit, {name: _parse_links(shown[name]) for name in shown})
-        )
+        # A timer is read before its job. Otherwise it could start the job and stop in between, and both seem down.
+        names = filter(None, (self.name, self.job, *earlier, *_last_parts.get(self.name, ())))
+        shown = self._show(dict.fromkeys(names))
+        unit, *others = shown
+        # systemd forgets a running job if the timer's file is changed or removed, so the configured one counts, too.
+        jobs = {unit: tuple(sorted({others[0], *split_names(shown[unit], "Triggers")}))} if self.job else {}
+
+        def parse_links(name: str) -> UnitLinks:
+            return _parse_links(shown[name], jobs.get(name, ()))
+
+        parts = _complete(shown, self._show, lambda: list_parts(unit, {name: parse_links(name) for name in shown}))
         _last_parts[self.name] = parts[1:]
         self.properties = {name: shown[name] for name in (*parts, *earlier)}
         root = find_root()
         return [
-            _parse_unit(properties, root, self._memories.get(name, UnitMemory()))
+            _parse_unit(properties, parse_links(name), root, self._memories.get(name, UnitMemory()))
             for name, properties in self.properties.items()
         ]
 
@@ -169,17 +180,18 @@ def split_names(properties: UnitProperties, *keys: str) -> tuple[str, ...]:
     return tuple(sorted({name for key in keys if properties[key] for name in shlex.split(properties[key])}))
 
 
-def _parse_links(properties: UnitProperties) -> UnitLinks:
+def _parse_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks:
     return UnitLinks(
         consists_of=split_names(properties, "ConsistsOf"),
         part_of=split_names(properties, "PartOf"),
         required_by=split_names(properties, "RequiredBy", "BoundBy"),
         triggered_by=split_names(properties, "TriggeredBy"),
         pulls_in=split_names(properties, *_DEPENDENCIES),
+        jobs=jobs,
     )
 
 
-def _parse_unit(properties: UnitProperties, root: Path | None, memory: UnitMemory) -> Unit:
+def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None, memory: UnitMemory) -> Unit:
     pids, has_main = list_pids(properties, root), properties["ExitType"] != "cgroup"
     main_pid = int(properties["MainPID"] or 0) if has_main else 0
     has_unmet_condition = properties["ConditionResult"] == "no" and properties["ConditionTimestampMonotonic"] != "0"
@@ -189,7 +201,7 @@ def _parse_unit(properties: UnitProperties, root: Path | None, memory: UnitMemor
         sub_state=properties["SubState"],
         result=properties["Result"],
         has_job=properties["Job"] not in {"", "0"},
-        links=_parse_links(properties),
+        links=links,
         type=properties["Type"],
         remains_after_exit=properties["RemainAfterExit"] == "yes",
         was_skipped=has_unmet_condition or properties["LoadState"] in {"masked", "not-found"},

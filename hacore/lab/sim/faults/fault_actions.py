@@ -19,7 +19,7 @@ from hacore.protocol.requests import STATE_DISK
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
 MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
-EXTRA_SIDS = ("ct:8", "ct:9")
+EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
