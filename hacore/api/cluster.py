@@ -166,6 +166,7 @@ class Cluster(StoreConnection):
 
     export = configuration.export
     apply = edits.apply
+    apply_edits = edits.apply_edits
 
     start = edits.start
     restart = edits.restart

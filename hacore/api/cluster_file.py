@@ -38,7 +38,7 @@ from hacore.documents.schema import (
     parse_memory,
 )
 from hacore.drivers.stores.encoding import encode_value
-from hacore.errors import HacoreError, InvalidInputError
+from hacore.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.protocol.requests import JSON
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS)
@@ -83,6 +83,11 @@ class ClusterFile(msgspec.Struct):
 
 def read_cluster_file(path: Path) -> ClusterFile:
     """Return the content of a file, checked as far as that is possible without a cluster. Raises ClusterFileError."""
+    return parse_tables(read_tables(path))
+
+
+def read_tables(path: Path) -> dict[str, JSON]:
+    """Return the unchecked tables of a file. Raises ClusterFileError."""
     try:
         raw = tomllib.loads(path.read_text(encoding="utf-8"))
     except OSError as problem:
@@ -91,6 +96,11 @@ def read_cluster_file(path: Path) -> ClusterFile:
         raise ClusterFileError(f"{path} is not valid TOML: {problem}") from None
     if not raw:  # with --prune, a failed export would otherwise remove everything
         raise ClusterFileError(f"{path} is empty; `hacore export` prints a file to begin with")
+    return raw
+
+
+def parse_tables(raw: Mapping[str, JSON]) -> ClusterFile:
+    """Do the same as :func:`read_cluster_file` for the tables of a file."""
     _check_keys(raw, ClusterFile.__struct_fields__)
     for section, table in raw.items():
         entries = table.items() if isinstance(table, dict) else enumerate([table])
@@ -246,6 +256,17 @@ def to_tables(settings: Settings, services: Mapping[str, Resource], rules: Mappi
     }
 
 
+def mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return a result of :func:`to_tables` without passwords and environment variables."""
+    # Only within the entries, because a service, a rule or a node may be named like a secret.
+    return {
+        **tables,
+        "services": {sid: mask_secrets(service) for sid, service in tables["services"].items()},
+        "rules": {id_: mask_secrets(rule) if "check" in rule else rule for id_, rule in tables["rules"].items()},
+        "fence_devices": {node: mask_secrets(devices) for node, devices in tables["fence_devices"].items()},
+    }
+
+
 def _describe_setting(declared: SettingField) -> dict[str, JSON]:
     setting = declared.setting
     schema = {**msgspec.json.schema(declared.type), "description": setting.help, "default": declared.default}
@@ -330,3 +351,42 @@ def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
             yield from _flatten(item, *place, number)
     elif value is not None:
         yield format_key(place), value
+
+
+# --------------------------------------------------------------------------------------------------------- merging
+
+
+def merge_tables(
+    original: Mapping[str, JSON], edited: Mapping[str, JSON], stored: Mapping[str, JSON]
+) -> dict[str, JSON]:
+    """Return the ``stored`` tables with the changes from ``original``, an earlier masked export, to ``edited``.
+
+    A mask that is still in its place gets the stored value. Raises RefusedError if both sides have changed a key.
+    """
+    masked, merged = mask_tables(stored), dict(edited)
+    for section in stored:
+        versions = (_get_table(tables, section) for tables in (original, edited, masked, stored))
+        merged[section] = _merge((section,), *versions)
+    return merged
+
+
+def _merge(place: tuple[str, ...], original: JSON, edited: JSON, masked: JSON, stored: JSON) -> JSON:
+    """Merge the versions of one value. None stands for a missing key."""
+    if edited in (original, masked):
+        return stored
+    versions = (original, edited, masked, stored)
+    if all(isinstance(version, dict) for version in versions):
+        merged = {key: _merge((*place, key), *(it.get(key) for it in versions)) for key in stored | edited}
+        return {key: value for key, value in merged.items() if value is not None}
+    if masked != original:
+        change = "removed" if masked is None else f"set to {json.dumps(masked)}"
+        raise RefusedError(
+            f"{format_key(place)} was {change} while you were editing; nothing was changed; do the same in your "
+            f"text, and change it afterwards"
+        )
+    if not all(isinstance(version, list) for version in versions):
+        return edited
+    if len(edited) == len(stored) == 1:
+        return [_merge(place, *(version[0] for version in versions))]
+    # By position, a fence device could get the password of another one.
+    return [stored[masked.index(item)] if masked.count(item) == 1 else item for item in edited]

@@ -28,7 +28,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from hacore.api.arguments import convert_argument, get_configured, refuse_group_member, require_member
-from hacore.api.cluster_file import Difference, find_differences, format_key, to_tables
+from hacore.api.cluster_file import Difference, find_differences, format_key, mask_tables, to_tables
 from hacore.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.config.directory import timing_of
@@ -172,10 +172,8 @@ def export(cluster: StoreConnection, *, secrets: bool = False) -> Export:
     """
     seen = read_valid(cluster)
     tables = to_tables(*Configuration.from_snapshot(seen))
-    if not secrets:  # only within these, because a service or a rule may be named like a secret
-        checks = [rule for rule in tables["rules"].values() if "check" in rule]
-        for entry in chain(tables["services"].values(), checks, *tables["fence_devices"].values()):
-            entry.update(mask_secrets(entry))
+    if not secrets:
+        tables = mask_tables(tables)
     if any(service.memory for service in resources_of(seen).values()):
         sizes = sizes_of(seen, {}).nodes
         tables["node_memory"] = {node: f"{sizes[node].maxmem >> 20}M" for node in members_of(seen) if node in sizes}
@@ -208,9 +206,9 @@ RequestedState: TypeAlias = Literal["started", "stopped", "disabled", "ignored"]
 ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/api.md."""
 
-_TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
+TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (*SERVICE_SETTINGS, *_TYPE_SETTINGS, *MEMBER_LISTS, "settings", "secrets", "health", "member_health")
+_OPTION_NAMES = (*SERVICE_SETTINGS, *TYPE_SETTINGS, *MEMBER_LISTS, "settings", "secrets", "health", "member_health")
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
@@ -220,13 +218,15 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
         raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
     refuse_masks(options.get("settings"))
     config = dict(resource.config)
+    members = [*resource.part_ids(), *convert_argument("members", options.get("members") or [], list[str])]
+    sections = {member.partition(":")[2] for member in members}
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
-        _set_path(config, key.split("."), value)
+        _set_path(config, _split_key(key, sections), value)
     for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
         _set_path(config, key.split("."), {"file": path})
-    config |= {key: value for key, value in options.items() if key in _TYPE_SETTINGS}
+    config |= {key: value for key, value in options.items() if key in TYPE_SETTINGS}
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
@@ -278,6 +278,13 @@ def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: 
     if any(getattr(new, key) != getattr(resource, key) for key in ("config", *MEMBER_LISTS)):
         validate_member_lists(sid, new)
     return new
+
+
+def _split_key(key: str, sections: Collection[str]) -> list[str]:
+    """Split a key at its dots, except for that in the name of a member such as ``backup.timer``."""
+    path = key.split(".")
+    section = ".".join(path[:2])
+    return [section, *path[2:]] if section in sections else path
 
 
 def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:

@@ -6,7 +6,7 @@ With ``dry_run``, a method makes the same checks and returns the same result, bu
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,11 @@ from hacore.api.cluster_file import (
     check_setting,
     group_levels,
     locate,
+    merge_tables,
+    parse_tables,
     read_cluster_file,
+    read_tables,
+    to_tables,
 )
 from hacore.api.configuration import (
     Configuration,
@@ -42,6 +46,7 @@ from hacore.api.configuration import (
     write_configuration,
 )
 from hacore.api.control import Operation, follow, queue_command
+from hacore.api.group_options import add_group_members
 from hacore.api.node_queries import get_levels
 from hacore.api.store_access import StoreConnection, describe_service, read
 from hacore.config.machine import load_config
@@ -122,6 +127,9 @@ class Applied(Operation):
 class Addition(Applied):
     """A new service. ``wait`` returns when the service is in its requested state."""
 
+    sid: str
+    """With ``ips`` or ``disks``, that of the group."""
+    members: tuple[str, ...]
     node: str
     requested_state: str
     isolation: ResetForecast | None
@@ -181,7 +189,35 @@ def apply(
     # An unreadable service would count as new, and could be placed on another node than the one that runs it.
     read_valid(cluster)
     edit = partial(_merge_file, cluster.directory, file, prune=prune, restart=restart)
-    revision = write_configuration(cluster, edit, dry_run=dry_run, locate=locate)
+    return _conclude_file(cluster, file, write_configuration(cluster, edit, dry_run=dry_run, locate=locate))
+
+
+def apply_edits(
+    cluster: StoreConnection, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False
+) -> Applied:
+    """Apply the differences between two cluster files: the text of ``export()``, and an edited copy.
+
+    Other changes since the export remain, and so do the secrets whose masks are in their places. Done when the changed
+    services are in their requested states. Raises like ``apply`` with ``prune``, and RefusedError if an edited key was
+    also changed in the cluster.
+    """
+    before, after = read_tables(original), read_tables(edited)
+    read_valid(cluster)
+    files: list[ClusterFile] = []
+
+    def merge(snapshot: Snapshot, old: Configuration) -> Configuration:
+        stored = to_tables(*old)
+        merged = merge_tables(before, after, stored)
+        changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
+        files.append(parse_tables({**merged, "services": changed}))
+        spared = merged["services"].keys() - changed.keys()
+        return _merge_file(cluster.directory, files[-1], snapshot, old, prune=True, restart=restart, spared=spared)
+
+    revision = write_configuration(cluster, merge, dry_run=dry_run, locate=locate)
+    return _conclude_file(cluster, files[-1], revision)
+
+
+def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
     written = revision.new.services
     awaited: list[goals.Goal] = [partial(goals.admitted_progress, sid, written[sid]) for sid in file.services]
     if revision.new.settings.timing != revision.old.settings.timing:
@@ -196,11 +232,20 @@ def apply(
 
 
 def _merge_file(
-    directory: Path, file: ClusterFile, snapshot: Snapshot, old: Configuration, *, prune: bool, restart: bool
+    directory: Path,
+    file: ClusterFile,
+    snapshot: Snapshot,
+    old: Configuration,
+    *,
+    prune: bool,
+    restart: bool,
+    spared: Collection[str] = (),
 ) -> Configuration:
+    """Return the configuration with the entries of the file. The services in ``spared`` are not pruned."""
     kept, changes = old, file.settings
     if prune:
-        kept = Configuration(replace(old.settings, fencing={}), {}, {})
+        unpruned = {sid: resource for sid, resource in old.services.items() if sid in spared}
+        kept = Configuration(replace(old.settings, fencing={}), unpruned, {})
         stored_names = [name for name in dump(old.settings) if name not in {"timing", "fencing"}]
         stored_names += [f"timing.{name}" for name in old.settings.timing]
         changes = dict.fromkeys(stored_names) | changes
@@ -302,6 +347,8 @@ def add(
     sid: str,
     node: str | None = None,
     *,
+    ips: Sequence[str] = (),
+    disks: Sequence[str] = (),
     check_timeout_s: float = CHECK_TIMEOUT_S,
     dry_run: bool = False,
     **options: Any,
@@ -311,7 +358,11 @@ def add(
     By default, the node is chosen as for a recovery. Waits up to ``check_timeout_s`` for the other nodes to report
     that the service does not run there; a dry run does not ask them. Raises RefusedError if the service exists, runs on
     another node, or would use the same unit, address or disk as another.
+
+    ``ips`` (``ADDRESS/PREFIX``) and ``disks`` (``DEVICE:/DIRECTORY``) put the service into a group with these.
     """
+    if ips or disks:
+        sid, options = add_group_members(check_sid(sid), options, ips, disks)
     wanted = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options, is_new=True)
     revision = write_configuration(cluster, partial(insert_service, sid, wanted), dry_run=dry_run)
     added, warnings, isolation = revision.new.services[sid], revision.warnings, None
@@ -328,6 +379,8 @@ def add(
         _advise_waiting(sid),
         warnings,
         _revision=revision,
+        sid=sid,
+        members=tuple(added.part_ids()),
         node=added.node,
         requested_state=added.state,
         isolation=isolation,

@@ -20,6 +20,7 @@ from hacore.documents.schema import (
     PAIR_SIZE,
     STATIC_STATS,
     Capacity,
+    Resource,
     Settings,
     StaticStats,
     dump,
@@ -60,6 +61,8 @@ class Redundancy:
     """Whether ``store_members`` are the nodes only because the file does not set them."""
     is_pair_assumed: bool = False
     """Whether either node is assumed to take over: the file has two, with fence devices, and no ``store_members``."""
+    unchecked_agents: tuple[str, ...] = ()
+    """The OCF agents that this machine lacks, so that their parameters were not checked."""
 
     @property
     def is_met(self) -> bool:
@@ -118,7 +121,17 @@ def check_redundancy(
         infeasible,
         is_store_assumed=file.store_members is None,
         is_pair_assumed=is_pair,
+        unchecked_agents=_list_missing_agents(file.services),
     )
+
+
+def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:
+    from hacore.drivers.services import list_parts
+    from hacore.drivers.services.ocf import agent_id, is_agent_installed
+
+    parts = (part for sid, resource in services.items() for part in list_parts(sid, resource.config))
+    missing = {agent_id(*part) for part in parts if part.sid.startswith("ocf:") and not is_agent_installed(*part)}
+    return tuple(sorted(missing))
 
 
 def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:

@@ -44,6 +44,7 @@ SECTIONS = {
         "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
         "rules": LazyCommand("configuration_commands:rules", "Show or change rules for placement and start order."),
         "replica": LazyCommand("node_commands:replica", "Continue with an outdated replica of replicated data."),
+        "edit": LazyCommand("configuration_commands:edit", "Change the configuration in an editor."),
         "export": LazyCommand("configuration_commands:export", "Print the configuration as a file."),
         "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
         "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),

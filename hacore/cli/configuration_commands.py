@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import shlex
+import tempfile
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
 from hacore.api.cluster_file import make_schema
+from hacore.api.edits import Applied
 from hacore.cli.api_calls import open_cluster, report, wait_option
 from hacore.cli.completion import complete_node, complete_service
 from hacore.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
@@ -28,6 +33,7 @@ from hacore.documents.rules import (
 )
 from hacore.documents.schema import RULES, dump
 from hacore.drivers.stores.encoding import parse_json
+from hacore.errors import HacoreError, RefusedError
 
 EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
 
@@ -134,6 +140,86 @@ def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
         click.echo(result.render(), nl=False)
         click.echo(f"{result.summarize()}; read the comments, then run `hacore plan failures FILE`", err=True)
     click.get_current_context().exit({"translated": 0, "different": 3, "refused": 4}[result.fidelity])
+
+
+EDIT_HELP = f"""Open the services, rules, fence devices and settings in $VISUAL or $EDITOR, as a cluster file.
+
+Then lists the differences and their effects, asks, and applies them in one transaction. Deleted entries are removed,
+but no service that may be running. Changes that other commands make meanwhile remain; if one affects a key that you
+have changed, too, nothing is written.
+
+Passwords and environment variables appear as {MASK}, and keep their values unless you replace that. If you rename their
+service, or change one of a node's several fence devices, write the value again.
+
+After an error you can edit again. A text that was not applied stays in a private directory, for --resume.
+
+\b
+Examples:
+  hacore edit
+  hacore edit --restart now --wait 120
+
+\b
+Exit codes: 0 applied, or nothing to change; 1 nothing was written, unless the message states otherwise; 2 usage error.
+"""
+EDIT_HEADER = f"""\
+# Save and quit to see the differences; hacore asks before it applies them. Comments are not stored.
+# "{MASK}" keeps a hidden value. `node` counts only for a new service.
+
+"""
+
+
+@click.command(help=EDIT_HELP, short_help="Change the configuration in an editor.")
+@click.option(
+    "--resume",
+    "kept",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Continue with the text that an earlier run has kept.",
+)
+@restart_option
+@wait_option
+def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
+    cluster = open_cluster()
+    text = "" if kept else EDIT_HEADER + cluster.export().text
+    directory = kept or Path(tempfile.mkdtemp(prefix="hacore-edit-"))
+    files = original, edited = directory / "hacore-original.toml", directory / "hacore-edited.toml"
+    for path in files:
+        if not kept:
+            path.write_text(text, encoding="utf-8")
+        elif not path.is_file():
+            raise click.UsageError(f"{path} is missing; give --resume the directory that `hacore edit` has printed")
+    try:
+        applied = _edit_until_applied(edited, partial(cluster.apply_edits, original, edited, restart=restart == "now"))
+    except BaseException:
+        command = shlex.join(("hacore", "-C", str(cluster.directory), "edit", "--resume", str(directory)))
+        click.echo(f"your text is kept; to continue, run `{command}`", err=True)
+        raise
+    with suppress(OSError):  # the editor may have left files of its own
+        edited.unlink()
+        original.unlink()
+        directory.rmdir()
+    if wait_s is not None:
+        applied.wait(wait_s)
+
+
+def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Applied:
+    """Return the change once it is applied or empty. Raises click.Abort, and ClickException if the editor fails."""
+    while True:
+        click.edit(filename=str(path))
+        try:
+            shown, preview = path.read_bytes(), apply_edits(dry_run=True)
+            report_change(preview, dry_run=True)
+            if not preview.is_changed:
+                return preview
+            if click.confirm("Apply?"):
+                if path.read_bytes() != shown:  # a graphical editor may still be open
+                    raise RefusedError(f"{path} was saved again after the differences were listed; nothing was changed")
+                applied = apply_edits()
+                click.echo("applied")
+                return applied
+        except HacoreError as problem:
+            click.echo(f"hacore: {problem}", err=True)
+        click.confirm("Edit again?", default=True, abort=True)
 
 
 ADD_HELP = """Add the rule ID for one or more services.

@@ -179,6 +179,8 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
     survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
     failed = f"any {count} nodes" if count > 1 else "any node"
     yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
+    if agents := ", ".join(result.unchecked_agents):
+        yield f"not checked: the parameters of {agents}; to check them, install each agent on this machine"
     if result.is_pair_assumed:
         yield "assumed: the nodes are a pair, of which either takes over; otherwise set store_members in the file"
     elif result.is_store_assumed:
@@ -226,6 +228,8 @@ def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
     without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
     if effects := format_columns([*restarts, *format_plan(without_resets)]):
         yield from ("", *effects, "")
+    if dry_run and any(event.kind == "service_added" for event in applied.plan.events):
+        yield "not checked: whether each node has the programs, units and devices of the new services"
     count = len(applied.differences) or len(applied.restarts)
     changes = "1 change" if count == 1 else f"{count} changes"
     if not count:

@@ -144,6 +144,11 @@ A VALUE that is valid JSON is parsed as JSON; to store a number as text, quote i
 read command lines, so pass passwords as --secret KEY=FILE: FILE contains only the password, and must exist on every
 node. KEY is environment.NAME or parameters.NAME.
 
+--ip and --disk put TYPE:NAME into the new group:NAME, or extend the members of a new group. They define the members
+ocf:NAME-ip (IPaddr2, with require_link) and ocf:NAME-disk (Filesystem, with check_level=20), then NAME-ip2 and so on.
+These start first, but after drbd; a service that runs without them is restarted. The interface and the type of the file
+system are looked up on this machine, unless you set NAME-ip.parameters.nic and NAME-disk.parameters.fstype.
+
 The requested states:
 {STATES_HELP}
 \b
@@ -153,6 +158,8 @@ Examples:
   hacore add proc:db --node node2 --command "cd /srv/db && exec ./db" --stop-timeout 60 --max-restart 3
   hacore add proc:old --node node1 --command "exec ./old" --state stopped --comment "see ticket 17"
   hacore add unit:nginx --health-http http://127.0.0.1/
+  hacore add unit:mariadb --ip 192.0.2.8/24 --disk /dev/disk/by-label/db:/var/lib/mysql
+  hacore add unit:backup.timer
   hacore add ocf:ip --node node1 --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7 \\
       --set parameters.nic=eth0 --set require_link=eth0
   hacore add group:shop --node node1 --members unit:redis,proc:app --set app.command="exec ./app"
@@ -206,6 +213,8 @@ class TypeListingCommand(click.Command):
     shell_complete=complete_node,
     help="The node that runs the service now, or on which to start it. Default: chosen by rules and load.",
 )
+@click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
+@click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
 @service_options
 @click.option(
     "--wait",
@@ -219,8 +228,11 @@ class TypeListingCommand(click.Command):
 @dry_run_option
 def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any) -> None:
     added = open_cluster().add(sid, node, check_timeout_s=wait_s, dry_run=dry_run, **given(options))
-    report_change(added, f"added {sid} on {added.node}, requested state {added.requested_state}", dry_run=dry_run)
-    if added.isolation and sid not in added.isolation.vetoes:
+    summary = f"added {added.sid} on {added.node}, requested state {added.requested_state}"
+    if options["ips"] or options["disks"]:
+        summary += f"; its members: {', '.join(added.members)}"
+    report_change(added, summary, dry_run=dry_run)
+    if added.isolation and added.sid not in added.isolation.vetoes:
         click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
 
 

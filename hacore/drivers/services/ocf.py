@@ -226,7 +226,7 @@ class OcfDriver(Inspectable, Packaged):
     @staticmethod
     def check_definition(sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` if the agent is installed, and its meta-data reject the parameters."""
-        if _agent_path(sid, config).exists():
+        if is_agent_installed(sid, config):
             _validate_with_meta_data(sid, config, _check_parameters(sid, config))
 
     @staticmethod
@@ -519,6 +519,10 @@ def agent_id(sid: str, config: Config) -> str:
     """Return PROVIDER:AGENT."""
     agent = _agent_path(sid, config)
     return f"{agent.parent.name}:{agent.name}"
+
+
+def is_agent_installed(sid: str, config: Config) -> bool:
+    return _agent_path(sid, config).exists()
 
 
 def _failure_reason(result: ProcessResult) -> str:

@@ -396,3 +396,10 @@ def test_saved_documents_with_a_mistake_are_refused(cluster: FakeCluster, write:
     rule = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"a": 1}, **mistake}
     path = write(json.dumps({"members": ["a", "b"], "resources": {"proc:a": resource("a")}, "rules": {"pin": rule}}))
     assert "stric" in cluster.run_refused("plan", "node-down", "a", "--status", path)
+
+
+def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:
+    assert "not checked" not in cluster.run_ok("plan", "failures", write(NODES + WEB))
+    path = write(f'{NODES}[services."group:a".config]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')
+    assert "not checked: the parameters of missing:Agent;" in cluster.run_ok("plan", "failures", path)
+    assert "not checked: whether each node has" in cluster.run_ok("apply", path, "--dry-run")

@@ -1,0 +1,103 @@
+"""hacore add --ip and --disk, and the settings of timers. The tests of the guides run the resulting groups."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.support.needs import needs
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
+
+IP = "--ip 127.0.0.50/8"
+
+
+@pytest.fixture(autouse=True)
+def without_agents(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+
+
+def add(cluster: FakeCluster, words: str) -> str:
+    return cluster.run_ok("add", *words.split(), "--node", "node1", "--wait", "0")
+
+
+def make_disk(path: Path, program: str) -> Path:
+    path.write_bytes(bytes(2**20))
+    subprocess.run([program, path], check=True, capture_output=True)
+    return path
+
+
+@needs("/sbin/mkfs.ext2", "/sbin/blkid")
+def test_service_becomes_the_last_member_with_its_own_settings(cluster: FakeCluster, tmp_path: Path) -> None:
+    disk = make_disk(tmp_path / "pci-0:1", "/sbin/mkfs.ext2")
+    own = "--command db --stop-timeout 5 --secret environment.KEY=/key --health-cmd ping --max-restart 3"
+    output = add(cluster, f"proc:db {IP} --disk {disk}:/srv/db/ {own} --set db-disk.parameters.options=noatime")
+    assert output == "added group:db on node1, requested state started; its members: ocf:db-ip, ocf:db-disk, proc:db\n"
+    group = cluster.value(RESOURCES)["group:db"]
+    assert (group["max_restart"], group["member_health"]) == (3, {"db": {"command": "ping"}})
+    assert group["config"] == {
+        "members": ["ocf:db-ip", "ocf:db-disk", "proc:db"],
+        "db-ip": {
+            "agent": "heartbeat:IPaddr2",
+            "parameters": {"ip": "127.0.0.50", "cidr_netmask": 8, "nic": "lo"},
+            "require_link": "lo",
+        },
+        "db-disk": {
+            "agent": "heartbeat:Filesystem",
+            "parameters": {"device": str(disk), "directory": "/srv/db", "fstype": "ext2", "options": "noatime"},
+            "check_level": 20,
+        },
+        "db": {"command": "db", "stop_timeout_s": 5, "environment": {"KEY": {"file": "/key"}}},
+    }
+
+
+@needs("/sbin/mkswap", "/sbin/blkid")
+def test_disk_with_other_content_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
+    disk = make_disk(tmp_path / "disk", "/sbin/mkswap")
+    assert "finds no file system" in cluster.run_refused("add", "unit:a", "--disk", f"{disk}:/srv")
+
+
+@pytest.mark.parametrize(
+    ("words", "members"),
+    [
+        (f"group:a {IP} --ip 2001:db8::5/64 --set a-ip2.parameters.nic=eth7", "ocf:a-ip ocf:a-ip2"),
+        (f"unit:a.service {IP}", "ocf:a-ip unit:a"),
+        (f"unit:a.timer {IP} --set job=b.service", "ocf:a-ip unit:a.timer"),
+        (
+            "group:a --members drbd:r,unit:b --disk /dev/drbd0:/srv --set a-disk.parameters.fstype=xfs",
+            "drbd:r ocf:a-disk unit:b",
+        ),
+    ],
+)
+def test_order_of_members(cluster: FakeCluster, words: str, members: str) -> None:
+    add(cluster, words)
+    assert cluster.value(RESOURCES)["group:a"]["config"]["members"] == members.split()
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "message"),
+    [
+        ("unit:a --ip 127.0.0.50", 2, "is not ADDRESS/PREFIX"),
+        ("unit:a --ip host/24", 2, "is not ADDRESS/PREFIX"),
+        ("unit:a --ip 127.0.1.0/24", 2, "is reserved in 127.0.1.0/24"),
+        ("unit:a --ip 127.0.0.1/8", 1, "--set a-ip.parameters.nic=INTERFACE"),
+        ("unit:a --disk /dev/sdz", 2, "is not DEVICE:/DIRECTORY"),
+        ("unit:a --disk /dev/sdz://", 2, "is not DEVICE:/DIRECTORY"),
+        ("unit:a --disk /dev/missing:/srv", 1, "--set a-disk.parameters.fstype=TYPE"),
+        (f"vm:100 {IP}", 2, "configure them in the guest"),
+        ("unit:a --set job=b.service", 1, "only a timer has a 'job'"),
+        ("unit:a@.timer", 1, "is a template"),
+        ("unit:a.timer --set job=hacore.service", 1, "cannot be one of its own services"),
+    ],
+)
+def test_mistakes(cluster: FakeCluster, words: str, code: int, message: str) -> None:
+    run = cluster.run_refused if code == 1 else cluster.run_usage_error
+    assert message in run("add", *words.split())
+
+
+@pytest.mark.parametrize("other", ["unit:job", "unit:job.timer", "unit:b.timer --set job=job.service"])
+def test_job_of_a_timer_is_used_exclusively(cluster: FakeCluster, other: str) -> None:
+    add(cluster, "group:a --members unit:a.timer")
+    cluster.run_ok("set", "group:a", "--set", "a.timer.job=job.service")
+    assert "group:a manages job.service already" in cluster.run_refused("add", *other.split())
