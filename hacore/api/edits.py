@@ -50,6 +50,7 @@ from hacore.api.group_options import add_group_members
 from hacore.api.node_queries import get_levels
 from hacore.api.store_access import StoreConnection, describe_service, read
 from hacore.config.machine import load_config
+from hacore.documents.checks import get_part_id
 from hacore.documents.node_reports import CONTAINMENT_REPORT, collect_reports, reports_on_new_service
 from hacore.documents.redaction import is_secret
 from hacore.documents.rules import Rule, drop_services, list_named_services
@@ -62,11 +63,13 @@ from hacore.documents.schema import (
     check_node,
     check_sid,
     dump,
+    member_key,
     members_of,
     resources_of,
     status_of,
 )
 from hacore.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
+from hacore.evidence.detached_parts import assign_roles
 from hacore.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.explain.cluster_view import ClusterView
 from hacore.explain.conditions import Condition, WarningCode, find_conditions, find_request_warnings
@@ -111,11 +114,16 @@ class Applied(Operation):
 
     @property
     def restarts(self) -> tuple[str, ...]:
-        """The running services that are restarted."""
+        """The running services that are restarted. A member of a group is written as GROUP/NAME."""
         view = ClusterView(self._revision.snapshot, time_of_day_s())
         old, new = self._revision.old.services, self._revision.new.services
         requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
-        return tuple(sid for sid in requested if _is_outdated(view, sid, new[sid]))
+        members = (
+            member_key(sid, name)
+            for sid in new.keys() & old.keys()
+            for name, _ in new[sid].member_restarts.items() - old[sid].member_restarts.items()
+        )
+        return (*(sid for sid in requested if _is_outdated(view, sid, new[sid])), *members)
 
     @property
     def is_changed(self) -> bool:
@@ -576,16 +584,61 @@ def _advise_waiting(sid: str) -> str:
     return f"hacore keeps trying; see `hacore why waiting {sid}`"
 
 
-def start(cluster: StoreConnection, sid: str, *, dry_run: bool = False) -> Applied:
-    """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
+def start(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+    """Request the state started; done when the service runs. Raises RefusedError if nothing would start it.
+
+    With ``member``, undo the stop of that member of a group instead.
+    """
     for condition in find_conditions(ClusterView(read(cluster.store), time_of_day_s())):
         if condition.code in START_REFUSALS and condition.subject in {"", sid}:
             raise RefusedError(condition.text)
+    if member is not None:
+        return _request_member_state(cluster, sid, member, "started", dry_run=dry_run)
     return change(cluster, sid, state="started", dry_run=dry_run)
 
 
-def restart(cluster: StoreConnection, sid: str, *, dry_run: bool = False) -> Applied:
-    """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs."""
+def _request_member_state(cluster: StoreConnection, sid: str, member: str, state: str, *, dry_run: bool) -> Applied:
+    name = member.rpartition(":")[2]
+
+    def request(snapshot: Snapshot, old: Configuration) -> Configuration:
+        resource = get_managed(snapshot, sid)
+        stopped = {*resource.stopped_members, name} if state == "stopped" else {*resource.stopped_members} - {name}
+        new = configure(sid, resource, {"stopped_members": sorted(stopped)})
+        if state == "started":
+            _require_enabled(sid, new, name)
+        return old.with_service(sid, new)
+
+    revision = write_configuration(cluster, request, dry_run=dry_run)
+    if state == "started" and revision.new.services[sid].state != "started":
+        return _conclude(cluster, revision)  # it starts with its group
+    return Applied(cluster, partial(goals.member_progress, sid, name, state), _advise_waiting(sid), _revision=revision)
+
+
+def _require_enabled(sid: str, resource: Resource, name: str) -> None:
+    """Raise InvalidInputError if the group has no such member, and RefusedError if a stop keeps the member down."""
+    part = get_part_id(sid, resource, name)
+    for stopped in resource.stopped_members:
+        if part in assign_roles(resource.part_ids(), resource.optional_members, [stopped]).disabled:
+            raise RefusedError(
+                f"{part} cannot run while {stopped} is stopped; run `hacore start {sid} --member {stopped}`"
+            )
+
+
+def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:
+    """Return the resource with a request to restart the member. Raises InvalidInputError and RefusedError."""
+    _require_enabled(sid, resource, name)
+    if not assign_roles(resource.part_ids(), resource.optional_members, [name]).disabled:
+        raise RefusedError(f"{name} is the first required member, so all would restart; run `hacore restart {sid}`")
+    restarts = resource.member_restarts
+    return replace(resource, member_restarts={**restarts, name: restarts.get(name, 0) + 1})
+
+
+def restart(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+    """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs.
+
+    With ``member``, restart only that member of a group, and the later ones unless it is optional.
+    """
+    name = None if member is None else member.rpartition(":")[2]
 
     def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_managed(snapshot, sid)
@@ -597,23 +650,39 @@ def restart(cluster: StoreConnection, sid: str, *, dry_run: bool = False) -> App
         if record is None or record.state not in RESTARTABLE_STATES:
             state = record.state if record else "not managed yet"
             raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
+        if name is not None:
+            return old.with_service(sid, _count_member_restart(sid, resource, name))
         return old.with_service(sid, count_change(resource, restart=True))
 
     revision = write_configuration(cluster, request_restart, dry_run=dry_run)
     warnings = _warn_of_services(revision, [sid])
     goal = partial(goals.restart_progress, sid, revision.new.services[sid].restart_version)
+    if name is not None:
+        goal, warnings = partial(goals.member_progress, sid, name, "started"), ()
     return Applied(cluster, goal, "the restart is still requested", warnings, _revision=revision)
 
 
-def stop(cluster: StoreConnection, sid: str, *, kill_after_s: float | None = None, dry_run: bool = False) -> Applied:
+def stop(
+    cluster: StoreConnection,
+    sid: str,
+    *,
+    kill_after_s: float | None = None,
+    member: str | None = None,
+    dry_run: bool = False,
+) -> Applied:
     """Request the state stopped. The service is killed after ``kill_after_s``, by default after its stop timeout.
 
-    A service that is already requested to be stopped or disabled keeps that state.
+    A service that is already requested to be stopped or disabled keeps that state. With ``member``, stop only that
+    member of a group, and the later ones unless it is optional.
     """
     from hacore.drivers.services import stop_timeout_s
 
     if kill_after_s == math.inf:
         raise ArgumentError("kill_after_s must be finite")
+    if member is not None:
+        if kill_after_s is not None:
+            raise ArgumentError(f"a member stops with its own timeout; see stop_timeout_s in `hacore config {sid}`")
+        return _request_member_state(cluster, sid, member, "stopped", dry_run=dry_run)
 
     def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_managed(snapshot, sid)

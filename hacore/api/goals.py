@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
+from hacore.documents.checks import STARTING, UNHEALTHY
 from hacore.documents.node_reports import (
     CONTAINMENT_REPORT,
     find_last_reason,
@@ -232,6 +233,29 @@ def restart_progress(sid: str, version: int, view: ClusterView) -> Progress:
     if not _is_running(view, sid, record):
         return Progress(text + _describe_obstacles(view, sid))
     return Progress(f"{text}, restarted", done=True)
+
+
+def member_progress(sid: str, name: str, wanted: str, view: ClusterView) -> Progress:
+    """Done when the member is ``started`` or ``stopped``, as are the later members that its request concerns."""
+    service = view.services.get(sid)
+    members = service.members if service else []
+    member = next((it for it in members if it.name == name), None)
+    if service is None or member is None:
+        return Progress(f"{sid} no longer has the member {name}", done=False)
+    text = f"{member.id} of {sid}: {member.state} on {service.node}"
+    is_stop_requested = member.requested == "stopped" or service.requested != "started"
+    if is_stop_requested != (wanted == "stopped"):
+        return Progress(f"{text}; another command has changed the request", done=False)
+    if wanted == "stopped":
+        is_done = member.state == "stopped"
+    else:
+        later = [] if member.optional else members[members.index(member) :]
+        awaited = [member, *(it for it in later if not it.optional and it.requested != "stopped")]
+        states = {(it.requested, it.state, it.health in {STARTING, UNHEALTHY}) for it in awaited}
+        is_done = service.running and states == {("started", "running", False)}
+    if is_done:
+        return Progress(text, done=True)
+    return Progress(text + _describe_obstacles(view, sid), done=False if service.state == "error" else None)
 
 
 def removal_progress(sid: str, view: ClusterView) -> Progress:

@@ -50,6 +50,7 @@ METRICS = {
         "gauge", "Whether the monitor and the health checks of a service in state started can be run.", "service"
     ),
     "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
+    "hacore_member_running": Metric("gauge", "Whether a member of a group in state started runs.", "service member"),
     "hacore_member_exits_total": Metric("counter", "Failures of a group's member while others ran.", "service member"),
     "hacore_second_copies_total": Metric(
         "counter", "Second copies of a service that other nodes have found.", "service"

@@ -331,37 +331,56 @@ def config(only: str, as_json: bool) -> None:
         click.echo("no services are configured; see `hacore add --help`")
 
 
+member_option = click.option(
+    "--member", metavar="NAME", help="Only this member of a group, and the later ones unless it is optional."
+)
+
+
+def _name_subject(sid: str, member: str | None) -> str:
+    return f"{member} of {sid}" if member else sid
+
+
 @click.command(short_help="Start a stopped service.")
 @service_argument
+@member_option
 @wait_option
 @dry_run_option
-def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
+def start(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
     """Start a service; its requested state becomes started. An ignored service is managed again.
+
+    --member undoes `hacore stop --member`, and leaves the requested state of the group as it is.
 
     \b
     Example:
       hacore start proc:web --wait 30
     """
-    started = open_cluster().start(sid, dry_run=dry_run)
-    report_change(started, f"{sid}: requested state started", wait_s, dry_run=dry_run)
+    started = open_cluster().start(sid, member=member, dry_run=dry_run)
+    report_change(started, f"{_name_subject(sid, member)}: requested state started", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Restart a service on its node.")
 @service_argument
+@member_option
 @wait_option
 @dry_run_option
-def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
+def restart(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
     --max-restart times on its node, then on others. The master requests the new start, so the service stays down while
     no master is elected.
 
+    With --member, changed settings take effect if all changed members are down together. Otherwise a changed optional
+    member stays down until the group is restarted, and a changed required member restarts the group. So does a required
+    member that fails to start.
+
     \b
-    Example:
+    Examples:
       hacore restart proc:web --wait 30
+      hacore restart group:pbx --member fail2ban
     """
-    report_change(open_cluster().restart(sid, dry_run=dry_run), f"{sid}: restart requested", wait_s, dry_run=dry_run)
+    restarted = open_cluster().restart(sid, member=member, dry_run=dry_run)
+    report_change(restarted, f"{_name_subject(sid, member)}: restart requested", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Stop a service within a given time.")
@@ -373,20 +392,27 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     metavar="SECONDS",
     help="Time to stop before the service is killed; 0 kills it immediately. Default: its configured stop timeout.",
 )
+@member_option
 @wait_option
 @dry_run_option
-def stop(sid: str, timeout_s: int | None, wait_s: float | None, dry_run: bool) -> None:
+def stop(sid: str, member: str | None, timeout_s: int | None, wait_s: float | None, dry_run: bool) -> None:
     """Stop a service; its requested state becomes stopped.
 
     If its node fails, the service is assigned to another node, but not started. Start it again with
     `hacore start SERVICE`.
 
+    A member stays stopped until `hacore start --member`, also after a restart or a failover of its group. While a
+    required member is stopped, the health check of the whole group is not run.
+
     \b
     Examples:
       hacore stop proc:web
       hacore stop proc:web --timeout 120 --wait 130
+      hacore stop group:pbx --member fail2ban
     """
-    report_change(open_cluster().stop(sid, kill_after_s=timeout_s, dry_run=dry_run), wait_s=wait_s, dry_run=dry_run)
+    stopped = open_cluster().stop(sid, kill_after_s=timeout_s, member=member, dry_run=dry_run)
+    text = f"{member} of {sid}: requested state stopped" if member else ""
+    report_change(stopped, text, wait_s, dry_run=dry_run)
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.

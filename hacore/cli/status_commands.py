@@ -36,7 +36,7 @@ STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its sto
   service    its state, node, target node and requested state, its health or why it is not monitored,
              nodes on which it failed to start, how often it has exited unexpectedly, and whether
              changes of its configuration wait for `hacore restart`
-  member     the place of a member in its group, its state and its health
+  member     the place of a member in its group, its state and its health; left out if all members run and are healthy
   replica    replicated data on one node: whether it is current or outdated, its role and its link
   command    a queued command that no master has processed yet
   refused    a recent command that the master refused, the reason, and its age
@@ -159,10 +159,28 @@ def _format_status(status: ClusterStatus) -> list[str]:
 
 
 def _member_lines(sid: str, service: ServiceStatus, was: str) -> Iterator[tuple[str, ...]]:
+    """Yield a line per member, unless the line of the group states the same of all."""
+    if service.state == "stopped" and all(member.requested != "stopped" for member in service.members):
+        return
+    if all(map(_is_healthy, service.members)):
+        return
     for number, member in enumerate(service.members, 1):
         exits = f"unexpected exits: {member.exits}" if member.exits else ""
         place = f"{number} of {len(service.members)} in {sid}"
-        yield "member", member.id, place, was + member.state, _format_health(member, was), exits
+        request = "" if member.requested == "started" else f"requested {member.requested}"
+        role = "optional" if member.optional else ""
+        yield "member", member.id, place, was + member.state, _format_health(member, was), exits, role, request
+
+
+def _is_healthy(member: PartStatus) -> bool:
+    return (member.requested, member.state) == ("started", "running") and member.health in {None, "healthy"}
+
+
+def _format_exits(service: ServiceStatus) -> str:
+    """Return the exits of the service, and those of its members. Optional members do not count for the service."""
+    counts = [str(service.exits)] if service.exits else []
+    counts += (f"{member.exits} of {member.id}" for member in service.members if member.exits)
+    return f"unexpected exits: {', '.join(counts)}" if counts else ""
 
 
 def _replica_line(replica: ReplicaStatus) -> tuple[str, ...]:
@@ -238,7 +256,7 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         f"requested {requested}",
         _format_monitoring(service, was),
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",
-        f"unexpected exits: {service.exits}" if service.exits else "",
+        _format_exits(service),
         PENDING_RESTARTS[service.restart],
         f"to abort: hacore migrate {sid} --cancel" if service.state == "migrate" else "",
     )

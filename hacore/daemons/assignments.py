@@ -18,6 +18,7 @@ from hacore.documents.schema import (
     ServiceRecord,
     Settings,
     Status,
+    member_key,
     parse_memory,
 )
 from hacore.manager.admission import apply_admitted
@@ -99,6 +100,12 @@ class NodeDuties:
     def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
         """The records whose node is this node, by sid."""
         return sorted((sid, record) for sid, record in self.records if record.node == self.node)
+
+    @cached_property
+    def version_keys(self) -> Sequence[str]:
+        """The keys that ``LrmStatus.versions`` may have."""
+        sids = [sid for sid, _ in self.local_records]
+        return sids + [member_key(sid, name) for sid in sids for name in self.resource_or_default(sid).member_restarts]
 
     @cached_property
     def monitored_services(self) -> frozenset[str]:
@@ -189,6 +196,8 @@ class NodeDuties:
             shared_storage=resource.shared_storage,
             checks=checks,
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
+            optional_members=tuple(resource.optional_members),
+            stopped_members=tuple(resource.stopped_members),
         )
 
     def find_pool(self, job: Job) -> Pool:
@@ -310,6 +319,8 @@ class NodeDuties:
             resource.config,
             shared_storage=resource.shared_storage,
             is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
+            optional_members=tuple(resource.optional_members),
+            stopped_members=tuple(resource.stopped_members),
         )
 
     def resource_or_default(self, sid: str) -> Resource:
@@ -332,6 +343,8 @@ class StatusChanges:
     holders: dict[str, str] = field(default_factory=dict)
     not_running: set[str] = field(default_factory=set)
     versions: dict[str, int] = field(default_factory=dict)
+    progress: set[str] = field(default_factory=set)
+    """The keys of the versions that are worth a write."""
     exits: Counter[str] = field(default_factory=Counter)
     """Added to the published counts."""
     problems: dict[str, Problem | None] = field(default_factory=dict)
@@ -345,7 +358,17 @@ class StatusChanges:
     @property
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
-        return any((self.results, self.exits, self.problems, self.busy, self.cleared, self.health, self.start_ids))
+        reports = self.exits, self.problems, self.busy, self.cleared, self.health
+        return any((self.results, self.start_ids, self.progress, *reports))
+
+    def get_version(self, key: str, duties: NodeDuties) -> int:
+        """Return an entry of ``LrmStatus.versions``, published or not."""
+        return self.versions.get(key, duties.lrm_status.versions.get(key, 0))
+
+    def record_progress(self, key: str, version: int) -> None:
+        """Keep a version that changes without a new result."""
+        self.versions[key] = version
+        self.progress.add(key)
 
     def get_result(self, request_id: str, duties: NodeDuties) -> str:
         """Return the outcome of a request, published or not; "" if there is none."""
@@ -393,8 +416,7 @@ class StatusChanges:
         """Keep that a required service was started, or a member of it that is not optional was restarted."""
         if outcome.sid not in duties.required_by:
             return
-        member = outcome.failed_member.partition(":")[2]
-        if outcome.started or (member and member not in duties.resource_or_default(outcome.sid).optional_members):
+        if outcome.started or outcome.failed_member or outcome.is_resumed:
             self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
@@ -415,8 +437,7 @@ class StatusChanges:
             named = {record.request_id for record in duties.status.services.values()}
             self.results = {id_: published.results[id_] for id_ in lost & named} | self.results
         if lost := published.versions.keys() - duties.lrm_status.versions.keys():
-            here = {sid for sid, _ in duties.local_records}
-            self.versions = {sid: published.versions[sid] for sid in lost & here} | self.versions
+            self.versions = {key: published.versions[key] for key in duties.version_keys if key in lost} | self.versions
 
     def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
         """Return the published status with these changes, and without the entries that are no longer needed."""
@@ -433,7 +454,7 @@ class StatusChanges:
             results,
             holders={id_: node for id_, node in sorted((old.holders | self.holders).items()) if id_ in results},
             not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
-            versions={sid: versions[sid] for sid, _ in local if versions.get(sid)},
+            versions={key: versions[key] for key in duties.version_keys if versions.get(key)},
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},

@@ -61,6 +61,8 @@ class Worker(StateMachine):
         self.node, self.job = node, job
         self.observation = Observation("stopped")
         self.failed_member = ""
+        self.failed_optional: tuple[str, ...] = ()
+        self.is_updated = self.is_resumed = False
         self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
 
     def work(self) -> RequestGenerator[Outcome]:
@@ -83,6 +85,9 @@ class Worker(StateMachine):
             failed_member=self.failed_member,
             busy=busy,
             is_absent=is_absent,
+            failed_optional=self.failed_optional,
+            is_updated=self.is_updated,
+            is_resumed=self.is_resumed,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
@@ -107,15 +112,17 @@ class Worker(StateMachine):
     def _move_command(self) -> str:
         return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
 
-    def _continues_start(self) -> bool:
-        """Whether the group is broken only because its start has waited for a member, which is no exit."""
-        return self.state == "begin" and self.observation.next_member != ""
+    def _is_core_intact(self) -> bool:
+        """Whether the group is broken without an exit: its start has waited, or only detached members need work."""
+        found = self.observation
+        return self.state == "begin" and not found.failed_member and (found.is_repairable or found.next_member != "")
 
     def _is_upgrading(self) -> bool:
         return self.observation.busy is not None and self.observation.busy.is_upgrade
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
+        self.is_updated = self.is_updated or self.observation.is_updated
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -130,7 +137,7 @@ class Worker(StateMachine):
         protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
-        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker._continues_start(),
+        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker._is_core_intact(),
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
@@ -162,6 +169,9 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
+        self.failed_optional, self.is_resumed = self.observation.failed_optional, self.observation.is_released
+        for member in self.failed_optional:
+            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
         first = self.failed_member or self.observation.next_member
         yield from ask(RestartMembers(self.job.sid, self.job.config, first))
 

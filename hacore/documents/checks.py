@@ -18,6 +18,9 @@ from hacore.protocol.requests import Health
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 UNMONITORED = "unmonitored"
 """The state of a part that runs with neither a process nor a check."""
+WAITING, FAILED, DISABLED, STUCK, UNOBSERVED = "waiting", "failed", "disabled", "stuck", "unobserved"
+"""The states of a detached part that does not work: it waits for its start, has failed, is stopped as requested,
+cannot be stopped, or its monitor fails."""
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -105,8 +108,8 @@ def validate_member_lists(sid: str, resource: Resource) -> None:
 
 
 def is_ready(health: Mapping[str, Health]) -> bool:
-    """Whether all parts of a service run, and have passed their checks. A check that cannot be run delays nothing."""
-    return all(part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
+    """Whether all parts that must run do, and have passed their checks. A check that cannot be run delays nothing."""
+    return all(part.is_detached or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
 
 
 def is_unmonitored(health: Mapping[str, Health]) -> bool:

@@ -375,9 +375,18 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
     """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
     for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
         for part, health in parts.items():
-            if health.state == state:
+            if health.state == state and (state == UNKNOWN or not health.is_detached):
                 return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
     return None
+
+
+MAX_REASON_LENGTH = 300
+"""How many characters of a problem are published."""
+
+
+def shorten_reason(text: str) -> str:
+    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
+    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
 
 
 def describe_doubtful_start(node: str, lack: Lack | str) -> str:

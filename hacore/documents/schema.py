@@ -246,6 +246,8 @@ class Resource(ServiceConfig, omit_defaults=True):
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
+    member_restarts: dict[str, int] = {}
+    """By the name of a group's member: how many restarts of that member were requested."""
     proposed_config: dict[str, Any] = {}
     """Written only by `hacore set` of version 0.1.0: a configuration for which the other nodes must search."""
     proposal_id: str = ""
@@ -414,7 +416,8 @@ class LrmStatus(msgspec.Struct):
     results: dict[str, str] = {}
     """Outcome by request id, for the request ids in the manager status."""
     versions: dict[str, int] = {}
-    """By service of this node: the version of the configuration with which it was started, unless that is 0."""
+    """By service of this node: the version of the configuration with which it was started, unless that is 0.
+    By :func:`member_key` with a name: the last of ``Resource.member_restarts`` for which the member was stopped."""
     exits: dict[str, int] = {}
     """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
     problems: dict[str, Problem] = {}
@@ -747,7 +750,7 @@ def lrm_key(node: str) -> str:
 
 
 def member_key(sid: str, member: str) -> str:
-    """The key of a group's member in ``LrmStatus.exits``."""
+    """The key of a group's member in ``LrmStatus.exits`` and ``LrmStatus.versions``."""
     return f"{sid}/{member}"
 
 

@@ -9,6 +9,8 @@ The LRM's host runs the checks, each at its own interval, and no worker waits fo
    as running; then as repairable, so the worker starts the next parts.
 4. The LRM publishes the health together with the outcome. The master takes a start as answered only when the service is
    ready. So a service that never becomes healthy keeps its failed nodes, like one that cannot be started.
+
+An optional part has only the first of these steps: see :mod:`hacore.evidence.detached_parts`.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from hacore.documents.checks import (
     parse_check,
 )
 from hacore.errors import InvalidInputError
+from hacore.evidence.detached_parts import DetachedParts, PartRoles
 from hacore.protocol.requests import WHOLE, Health, Job, Observation
 
 
@@ -78,6 +81,23 @@ class HealthTracker:
         """By service and part."""
         self._found: dict[str, dict[str, Health]] = {}
         """By service and part: the states as of the last probe. Parts that run without a check are left out."""
+        self.detached: dict[str, DetachedParts] = {}
+        """By group that has had such parts since its start."""
+
+    def track_detached(self, sid: str, parts: Sequence[str], roles: PartRoles) -> DetachedParts:
+        """Return the state of the group's detached parts, which have these roles from now on."""
+        tracked = self.detached.get(sid) or DetachedParts()
+        tracked.assign(parts, roles)
+        if tracked.parts:
+            self.detached[sid] = tracked
+        return tracked
+
+    def list_refused(self, sid: str) -> list[str]:
+        """Return the detached parts whose last start was refused."""
+        return [part for part, entry in self._get_detached(sid).parts.items() if entry.is_refused]
+
+    def _get_detached(self, sid: str) -> DetachedParts:
+        return self.detached.get(sid) or DetachedParts()
 
     def assess(
         self, job: Job, parts: Sequence[str], found: Observation, now_s: float, processless: Collection[str] = ()
@@ -86,17 +106,21 @@ class HealthTracker:
 
         ``processless``: the parts whose failure only a check can notice.
         """
-        if found.state == "stopped" or found.busy:
+        if found.state == "stopped":
             self.forget(job.sid)
             return found
-        running = [*parts, WHOLE]
+        if found.busy:
+            self._forget_checks(job.sid)
+            return found
+        detached = self._get_detached(job.sid).parts
+        running = [part for part in (*parts, WHOLE) if part not in detached or detached[part].health is None]
         if found.state == "broken":
             running = [part for part in parts if part in found.running_members]
         checked = []
         if job.state in {"started", "watch"}:
             checked = [part for part in running if _name(part) in job.checks]
         not_running = Health("waiting" if found.next_member else "stopped")
-        states = {part: not_running for part in parts if part not in running}
+        states = {part: not_running for part in parts if part not in running and part not in detached}
         if WHOLE not in checked:
             states |= {part: Health(UNMONITORED) for part in processless if part in running}
         invalid = Health(UNKNOWN, "its settings are invalid")
@@ -104,7 +128,7 @@ class HealthTracker:
         self._found[job.sid] = states
         self._cancel_changed(job)
         # Before new checks begin: if one passed at once, the start of a group would seem to have failed.
-        judged = _judge(found, parts, self.report(job.sid))
+        judged = _judge(found, [part for part in parts if part not in detached], self.report(job.sid))
         for part in checked:
             if part not in self.monitors.get(job.sid, ()) and (check := find_check(job, part)):
                 monitor = Monitor(job.sid, part, CheckCounter(check, now_s))
@@ -115,16 +139,28 @@ class HealthTracker:
     def report(self, sid: str) -> dict[str, Health]:
         """Return the state of each part, except those that run without a check."""
         monitors = self.monitors.get(sid, {}).copy()
-        return self._found.get(sid, {}) | {part: monitor.health for part, monitor in monitors.items()}
+        states = self._found.get(sid, {}) | {part: monitor.health for part, monitor in monitors.items()}
+        for part, entry in self._get_detached(sid).parts.items():
+            if health := entry.health or states.get(part):
+                states[part] = replace(health, is_detached=True)
+        return states
+
+    def find_failed_check(self, sid: str, part: str) -> Health | None:
+        """Return the result of the part's check if that is unhealthy."""
+        monitor = self.monitors.get(sid, {}).get(part)
+        return monitor.health if monitor and monitor.health.state == UNHEALTHY else None
 
     def has_waited(self, job: Job, parts: Sequence[str], position: int) -> bool:
-        """Whether a part that was not started has waited for the one before it, whose check may have been removed."""
+        """Whether a part that was not started has waited: for an operator, or for the one before it."""
+        if parts[position] in self._get_detached(job.sid).released:
+            return position > 0
+        # The check of the part before it may have been removed.
         was_waiting = self.report(job.sid).get(parts[position]) == Health("waiting")
         return position > 0 and (was_waiting or find_check(job, parts[position - 1]) is not None)
 
     def is_unhealthy(self, job: Job) -> bool:
         self._cancel_changed(job)
-        return any(health.state == UNHEALTHY for health in self.report(job.sid).values())
+        return any(health.state == UNHEALTHY and not health.is_detached for health in self.report(job.sid).values())
 
     def prepare_stop(self, sid: str, parts: Collection[str] | None = None) -> None:
         """End the checks of these parts, or of all. An unhealthy part stays so, in case its stop fails."""
@@ -132,9 +168,15 @@ class HealthTracker:
 
     def forget(self, sid: str, parts: Collection[str] | None = None) -> None:
         """End the checks of these parts, or of all, because they have been stopped."""
-        self._cancel(sid, lambda monitor: parts is None or monitor.part in parts)
         if parts is None:
-            self._found.pop(sid, None)
+            self._forget_checks(sid)
+            self.detached.pop(sid, None)
+        else:
+            self._cancel(sid, lambda monitor: monitor.part in parts)
+
+    def _forget_checks(self, sid: str) -> None:
+        self._cancel(sid, lambda _: True)
+        self._found.pop(sid, None)
 
     def retain(self, sids: Collection[str]) -> None:
         """End the checks of all other services."""

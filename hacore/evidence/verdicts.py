@@ -221,7 +221,7 @@ class GroupJudgement(NamedTuple):
 
     @property
     def state(self) -> State:
-        """The state of the whole: running if all its parts are, and stopped if all have ended."""
+        """The state of the whole: running if all parts are that must, and stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
     def list_processless(self) -> list[str]:
@@ -234,12 +234,16 @@ class GroupJudgement(NamedTuple):
         return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
 
 
-def judge_group(parts: Sequence[Judgement]) -> GroupJudgement:
-    """Return the state of a service from those of its parts, of which it has at least one."""
+def judge_group(parts: Sequence[Judgement], detached: Collection[str] = ()) -> GroupJudgement:
+    """Return the state of a service from those of its parts, of which at least one is not ``detached``.
+
+    The service can run without its detached parts, but cannot have ended without them.
+    """
     states = [part.state for part in parts]
     running = tuple(part.sid for part, state in zip(parts, states, strict=True) if state == "running")
     expected = "running" if running else "stopped"
-    position = next((number for number, state in enumerate(states) if state != expected), 0)
+    counted = [number for number, part in enumerate(parts) if not (running and part.sid in detached)]
+    position = next((number for number in counted if states[number] != expected), counted[0])
     return GroupJudgement(parts, position, running)
 
 

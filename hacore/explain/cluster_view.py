@@ -12,8 +12,9 @@ from functools import cached_property
 from typing import Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from hacore.documents.checks import is_unmonitored
+from hacore.documents.checks import DISABLED, FAILED, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.documents.node_reports import (
     COPIES_REPORT,
     HANGS_REPORT,
@@ -52,6 +53,7 @@ from hacore.documents.schema import (
 )
 from hacore.documents.service_facts import Describer
 from hacore.documents.validation import DocumentFilter, find_invalid_parts
+from hacore.evidence.detached_parts import assign_roles
 from hacore.evidence.observations import EtcdHealth
 from hacore.explain.document_repair import advise_repair
 from hacore.manager.dry_run import (
@@ -138,10 +140,20 @@ class PartStatus(Struct, frozen=True):
     id: str
     exits: int
     state: str
-    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopped`` or ``unknown``."""
+    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopped`` or ``unknown``.
+    While its group runs without it, also ``failed``, or ``stuck`` if it cannot be stopped."""
     health: str | None
     """As for a service."""
     health_reason: str | None
+    problem: str | None = None
+    """Why an optional or stopped part has failed, is stuck, or cannot be monitored."""
+    optional: bool = False
+    requested: Literal["started", "stopped", "restarted"] = "started"
+    """What an operator has requested for this part, or for a required one before it."""
+
+    @property
+    def name(self) -> str:
+        return self.id.partition(":")[2]
 
 
 class ServiceStatus(Struct, frozen=True):
@@ -422,7 +434,6 @@ class ClusterView:
         for sid in sorted({*self.resources, *manager.services}):
             resource = self.resources.get(sid)
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
-            part_ids = resource.part_ids() if resource else ()
             lrm = self.lrms[record.node]
             current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
             outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
@@ -430,6 +441,8 @@ class ClusterView:
                 outcome = None  # it dates from before the lock
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
+            part_ids = resource.part_ids() if resource else ()
+            members = [_build_part(part, exits[member_key(sid, part)], record, outcome, parts) for part in part_ids]
             services[sid] = ServiceStatus(
                 state=record.state or None,
                 node=record.node,
@@ -447,7 +460,7 @@ class ClusterView:
                 problem="; ".join(filter(None, self.problems.get(sid, ()))) or None,
                 last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
                 exits=exits[sid],
-                members=[_build_part(part, exits[member_key(sid, part)], record, outcome, parts) for part in part_ids],
+                members=list(_add_requests(sid, members, resource, record, lrm)) if resource and members else [],
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
                 outcome=lrm.results.get(record.request_id),
@@ -574,6 +587,25 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
+_DOWN_STATES = {it: it for it in (WAITING, "stopped", FAILED, STUCK)} | {DISABLED: "stopped", UNOBSERVED: "unknown"}
+"""The state that is shown for each state that a node reports of a part that does not work."""
+
+
+def _add_requests(
+    sid: str, parts: Sequence[PartStatus], resource: Resource, record: ServiceRecord, lrm: LrmStatus
+) -> Iterator[PartStatus]:
+    """Yield the parts with the operator's settings and open requests for them."""
+    ids, restarts = resource.part_ids(), resource.member_restarts.items()
+    roles = assign_roles(ids, resource.optional_members, resource.stopped_members)
+    pending = [
+        name for name, number in restarts if record.running and lrm.versions.get(member_key(sid, name)) != number
+    ]
+    requests = dict.fromkeys(assign_roles(ids, resource.optional_members, pending).disabled, "restarted")
+    requests |= dict.fromkeys(roles.disabled, "stopped")
+    for part in parts:
+        yield replace(part, optional=part.id in roles.optional, requested=requests.get(part.id, "started"))
+
+
 def _build_part(
     part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
 ) -> PartStatus:
@@ -582,11 +614,13 @@ def _build_part(
     health = parts.get(part)
     if record.state in NOT_RUNNING_STATES:
         return PartStatus(part, exits, "stopped", None, None)
-    if health and health.state in {"waiting", "stopped"}:
-        return PartStatus(part, exits, health.state, None, None)
+    if health and health.state in _DOWN_STATES:
+        is_awaited = record.state == "started" or health.state != WAITING
+        state = _DOWN_STATES[health.state] if is_awaited else "stopped"
+        return PartStatus(part, exits, state, None, None, health.reason or None)
     if health and record.state == "started":
         return PartStatus(part, exits, "running", health.state, health.reason or None)
-    states = {it.state for it in parts.values()}
+    states = {it.state for it in parts.values() if not it.is_detached}
     runs = "stopped" in states or (record.state == "started" and (outcome == "success" or "waiting" in states))
     return PartStatus(part, exits, "running" if runs else "unknown", None, None)
 
@@ -663,5 +697,7 @@ def list_state_samples(nodes: Mapping[str, NodeStatus], services: Mapping[str, S
         if service.state == "started":
             yield "hacore_service_running", [sid], service.running
             yield "hacore_service_monitored", [sid], not service.unmonitored and service.health != "unknown"
+            for member in service.members:
+                yield "hacore_member_running", [sid, member.id], member.state == "running"
         if service.health:
             yield "hacore_service_health", [sid, service.health], 1

@@ -15,7 +15,7 @@ from dataclasses import InitVar, dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Self
 
-from hacore.documents.checks import STARTING, UNHEALTHY, UNKNOWN
+from hacore.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN
 from hacore.documents.node_reports import (
     AUTHORITY_REPORT,
     CONTAINMENT_REPORT,
@@ -53,6 +53,8 @@ CLOCK_OR_RENEWAL_ADVICE = (
     f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
 )
 OFFLINE_STATES = frozenset({"unknown", "gone"})
+_SETTLED_MEMBERS = frozenset({("started", "running"), ("stopped", "stopped")})
+"""The pairs of request and state in which a member of a group waits for nothing."""
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
 
@@ -198,6 +200,12 @@ class WarningCode(StrEnum):
     """The service or a part of it has failed its health check, and is restarted."""
     HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A health check cannot be run."""
+    MEMBER_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """An optional member of the group has failed, and is retried on its node. The others keep running."""
+    MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """An optional or stopped member cannot be stopped or monitored, which would block a move of the group."""
+    MEMBER_STOPPED = auto(), Subject.SERVICE, Severity.WARNING
+    """An operator has requested that a required member of the group is stopped."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service may be down: its node is online, but has booted or released its lock since it last reported."""
     STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -285,6 +293,8 @@ class WarningCode(StrEnum):
     """The service needs another node, and these nodes cannot take it."""
     HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
     """The service has not passed its health check since its start."""
+    MEMBER_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    """A member of the running group has not been started, stopped or restarted yet."""
     OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
     """An operation outside hacore has locked the service, and no request waits for it."""
 
@@ -698,6 +708,8 @@ def _check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
     if not state_obstacles:
         yield from _check_start(view, sid, service)
     yield from _check_health(sid, service)
+    if service.state == service.requested == "started":
+        yield from _check_members(view, sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
 
@@ -905,6 +917,26 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
     elif service.health == STARTING:
         problem = f"{sid} has been started on {node}, but has not passed its health check yet{reason}"
         yield Condition(WarningCode.HEALTH_PENDING, sid, problem)
+
+
+def _check_members(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the members without which the group runs, and those that are not as requested."""
+    for member in service.members:
+        subject, arguments = f"{member.id} of {sid}", f"{sid} --member {member.name}"
+        logs = f"see `hacore logs {member.id}`"
+        if member.state == FAILED and member.requested == "started":
+            problem = f"the optional member {subject} has failed on {service.node}, and is retried: {member.problem}"
+            remedy = f"{logs}; to end the retries, run `hacore stop {arguments}`"
+            yield Condition(WarningCode.MEMBER_FAILED, sid, problem, remedy)
+        elif member.problem and member.state != FAILED:
+            verb = "stopped" if member.state == STUCK else "monitored"
+            problem = f"{subject} cannot be {verb} on {service.node}, which would block a move: {member.problem}"
+            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, f"hacore keeps trying; {logs}")
+        elif service.running and (member.requested, member.state) not in _SETTLED_MEMBERS:
+            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not {member.requested} yet")
+        if member.name in view.resources[sid].stopped_members and not member.optional:
+            problem = f"{subject} is requested to be stopped, with any later members"
+            yield Condition(WarningCode.MEMBER_STOPPED, sid, problem, f"to undo that, run `hacore start {arguments}`")
 
 
 def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

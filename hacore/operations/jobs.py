@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from hacore.documents.checks import UNHEALTHY
+from hacore.evidence.detached_parts import Repair, assign_roles
 from hacore.evidence.health import HealthTracker, find_last_to_start
 from hacore.evidence.verdicts import Context, GroupJudgement
 from hacore.operations.driver import (
@@ -20,6 +21,7 @@ from hacore.operations.driver import (
     split_config,
     with_timeouts_of,
 )
+from hacore.operations.group_repair import GroupRepair
 from hacore.operations.host import ServiceHost
 from hacore.operations.service import Service, is_upgrading, require_end
 from hacore.protocol.requests import (
@@ -60,6 +62,14 @@ class JobOperations:
         self._processless: list[str] = []
         self.failure: ServiceError | None = None
         """Why the requested stop or move has failed."""
+        self._stopped_members = (*job.stopped_members, *job.member_restarts)
+        if job.state != "watch":  # a start serves as the requested restart
+            self._stopped_members = job.stopped_members
+        self._may_repair = job.state in {"started", "watch"} and not job.restart
+        """Whether the worker would answer the next probe with a repair. That holds only for its first one."""
+        self._repair, self._repair_config = Repair(), job.config
+        """What that probe has found due for detached parts, and the configuration with which the group runs."""
+        self._has_left_core_alone = False
 
     # ------------------------------------------------------------------------------------------------------- probe
 
@@ -75,18 +85,28 @@ class JobOperations:
             if found.state != "running":
                 with self._host.take_turn(job):
                     found = replace(found, busy=self._find_lock())
-        self._is_end_expected = False
+        self._is_end_expected = self._may_repair = False
         if found.busy:
             found = replace(found, busy=replace(found.busy, is_paused=found.state != "running"))
             found = self._assess(job, job.config, found)
         return self._add_local_data(found) if job.target else found
 
     def add_own_checks(self) -> Job:
-        """Return the job with the health checks that its running parts have brought along."""
+        """Return the job with the health checks that its running parts have brought along.
+
+        Disabled parts have no check. Neither has their group, unless they are optional.
+        """
+        checks = dict(self._job.checks)
         with suppress(ServiceError):
-            if checks := self._open(self._job.config).find_health_checks():
-                return replace(self._job, checks={**checks, **self._job.checks})
-        return self._job
+            checks = self._open(self._job.config).find_health_checks() | checks
+        if checks and self._stopped_members:
+            with suppress(ServiceError):
+                roles = self._open(self._read_record() or self._job.config).roles
+                for part in roles.disabled:
+                    checks.pop(part.partition(":")[2], None)
+                if roles.disabled - roles.optional:
+                    checks.pop(WHOLE, None)
+        return self._job if checks == self._job.checks else replace(self._job, checks=checks)
 
     def add_holder(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
@@ -127,7 +147,8 @@ class JobOperations:
             replaces_record = recorded not in (None, split_config(config)[0])
             if observation.state == "running" or (observation.state == "broken" and not replaces_record):
                 self._adopt(config, found)
-                return self._assess(job, config, observation)
+                judged = self._assess(job, config, observation)
+                return self._add_repair(config, found, judged) if self._sid in self._health.detached else judged
         return self._assess(job, job.config, Observation("stopped" if recorded is None else "broken"))
 
     def _observe_with_retries(self, job: Job, config: Config, *, was_started: bool) -> GroupJudgement:
@@ -149,6 +170,8 @@ class JobOperations:
     def _observe(self, config: Config, context: Context) -> GroupJudgement:
         service = self._open(config)
         found = service.observe(context)
+        if service.is_group:
+            GroupRepair(service, self._health, self._job).observe(found)
         self.main_pids = found.list_main_pids()
         has_all_pids = len(self.main_pids) == len(service.parts)
         self.is_self_reporting = has_all_pids and service.works_while_alive and not self._job.checks
@@ -167,10 +190,11 @@ class JobOperations:
             raise problem
         observation = Observation("broken")
         if found.running and (found.state == "broken" or decisive.is_silent):
-            observation = Observation("broken", decisive.sid, found.position > 0, running_members=found.running)
             service = self._open(config)
+            position = service.core_ids.index(decisive.sid)
+            observation = Observation("broken", decisive.sid, position > 0, running_members=found.running)
             was_tried = self._host.started.is_part_started(service.parts[found.position])
-            if not was_tried and self._health.has_waited(job, service.part_ids, found.position):
+            if not was_tried and self._health.has_waited(job, service.core_ids, position):
                 return replace(observation, failed_member="", next_member=decisive.sid)
         if not self._is_end_expected:
             self._host.report_problem(self._sid, problem)
@@ -183,12 +207,38 @@ class JobOperations:
             parts = self._open(config).part_ids
         judged = self._health.assess(job, parts, found, self._host.read_clock_s(), self._processless)
         for part, health in self._health.report(self._sid).items():
-            if health.state == UNHEALTHY and judged.state == "broken":
+            if health.state == UNHEALTHY and judged.state == "broken" and not health.is_detached:
                 subject = self._sid if part == WHOLE else part
                 problem = ServiceError(f"{subject}: health check failed: {health.reason}")
                 self._host.report_problem(self._sid, problem)
         # After a change, a former part may belong to another service.
         return judged if self._is_current(config) else replace(judged, is_repairable=False)
+
+    def _add_repair(self, config: Config, found: GroupJudgement, judged: Observation) -> Observation:
+        """Observe the group as repairable if its core has not failed, and a detached part must stop or start."""
+        if self._job.state not in {"started", "watch"} or not (judged.state == "running" or judged.next_member):
+            return judged
+        group = GroupRepair(self._open(config), self._health, self._job)
+        group.adopt(found)
+        has_same_parts = config.get("members") == self._job.config.get("members")
+        is_updated = has_same_parts and group.has_only_ended_changes(found)
+        if is_updated:
+            config = self._job.config
+            self._try(lambda: self._host.started.write(self._sid, split_config(config)[0]))
+        if self._has_left_core_alone:  # a check may have passed meanwhile; the next job continues that start
+            return Observation("running", is_updated=is_updated)
+        judged = replace(judged, is_updated=is_updated)
+        if judged.next_member:
+            judged = replace(judged, is_released=judged.next_member in self._health.detached[self._sid].released)
+            core = group.service.core_ids
+            unstarted = set(core[core.index(judged.next_member) :])
+            judged = replace(judged, is_repairable=is_updated or unstarted.isdisjoint(group.list_changed()))
+        if not self._may_repair:
+            return judged
+        self._repair, self._repair_config = group.plan(found), config
+        if judged.state == "running" and any(self._repair):
+            judged = replace(judged, state="broken", is_repairable=True, running_members=found.running)
+        return replace(judged, failed_optional=() if self._job.follows_upgrade else self._repair.failed)
 
     def _adopt(self, config: Config, found: GroupJudgement) -> None:
         """Record a service that was found here as started, unless the disk has that record."""
@@ -213,7 +263,8 @@ class JobOperations:
             return
         try:
             service = self._open(request.config)
-            service.start(find_last_to_start(self._job, service.part_ids))
+            group = GroupRepair(service, self._health, self._job)
+            service.start(find_last_to_start(self._job, service.core_ids), group.start)
         except ServiceError as problem:
             self._host.report_problem(self._sid, problem)
             if isinstance(problem, NotInstalledError | StartRefusedError):
@@ -221,22 +272,27 @@ class JobOperations:
 
     def _prepare_start(self, config: Config) -> None:
         service = self._open(config)
-        self._host.require_current(service.parts)
+        self._host.require_current(part for part in service.parts if part.sid not in service.roles.detached)
         service.take_over(self._job.released_by)
 
     def restart_parts(self, request: RestartMembers) -> None:
-        """Stop a part of a group and those after it, and start them again if these stops succeed."""
+        """See :class:`RestartMembers`."""
 
         def restart() -> None:
-            service = self._open(request.config)
-            position = service.part_ids.index(request.member)
-            affected = service.part_ids[position:]
-            self._host.require_current(service.parts[position:])
+            service = self._open(self._repair_config)
+            group = GroupRepair(service, self._health, self._job)
+            group.carry_out(self._repair)
+            if not request.member:
+                return
+            affected = service.part_ids[service.part_ids.index(request.member) :]
+            core = [part for part in affected if part in service.core_ids]
+            self._host.require_current(part for part in service.parts if part.sid in core)
             self._health.prepare_stop(self._sid, (*affected, WHOLE))
-            service.restart_parts(request.member, find_last_to_start(self._job, affected))
+            service.restart_parts(request.member, find_last_to_start(self._job, core), group.start)
             self._health.forget(self._sid, (*affected, WHOLE))
 
         self._has_stopped = False
+        self._has_left_core_alone = not request.member
         self._try(restart)
 
     def stop(self, request: Stop) -> bool:
@@ -294,7 +350,11 @@ class JobOperations:
     # ----------------------------------------------------------------------------------------------------- helpers
 
     def _open(self, config: Config) -> Service:
-        return Service(self._host, self._sid, config)
+        service = Service(self._host, self._sid, config)
+        if service.is_group:
+            service.roles = assign_roles(service.part_ids, self._job.optional_members, self._stopped_members)
+            service.refused = self._health.list_refused(self._sid)
+        return service
 
     def _is_current(self, config: Config) -> bool:
         return config == self._job.config or split_config(config)[0] == split_config(self._job.config)[0]

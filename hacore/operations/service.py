@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar, cast
 
+from hacore.evidence.detached_parts import PartRoles
 from hacore.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.evidence.verdicts import (
     YES,
@@ -83,6 +84,14 @@ class Service:
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
+        self.roles = PartRoles()
+        self.refused: Collection[str] = ()
+        """The detached parts whose start was refused. Their agents' errors count as if they lacked their disk."""
+
+    @property
+    def core_ids(self) -> list[str]:
+        """The parts of a group that are neither optional nor stopped by an operator."""
+        return [part for part in self.part_ids if part not in self.roles.detached]
 
     @property
     def part_ids(self) -> list[str]:
@@ -105,19 +114,21 @@ class Service:
 
     def observe(self, context: Context) -> GroupJudgement:
         """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
-        return judge_group(self._observe_parts(self.parts, context))
+        return judge_group(self._observe_parts(self.parts, context), self.roles.detached)
 
     def _observe_parts(self, parts: Sequence[Part], context: Context) -> list[Judgement]:
         judgements = []
         for part in parts:
             judgements.append(self._observe_part(part, context))
-            if judgements[-1].state == "stopped":
+            if judgements[-1].state == "stopped" and part.sid not in self.roles.optional:
                 context = context._replace(lacks_prerequisites=True)
         return judgements
 
     def _observe_part(self, part: Part, context: Context) -> Judgement:
         if self.is_group:
             context = context._replace(was_started=self.host.started.is_part_started(part))
+        if part.sid in self.refused:
+            context = context._replace(lacks_prerequisites=True)
         return judge(part.sid, collect(part, self._drivers[part.sid].observe), context)
 
     def adopt(self, found: GroupJudgement) -> None:
@@ -132,17 +143,21 @@ class Service:
 
     # ---------------------------------------------------------------------------------------------------- starting
 
-    def start(self, last: str = "") -> None:
+    def start(self, last: str = "", start_detached: Callable[[Part], None] = lambda _: None) -> None:
         """Start each part when the one before it runs. If one fails, stop them all again.
 
-        No part is started after ``last``, or after one that has brought a health check along.
+        No part is started after ``last``, or after one that has brought a health check along. Detached parts are left
+        to ``start_detached``.
         """
         if not self.is_group:
             self._start_alone(self.parts[0])
             return
         for position, part in enumerate(self.parts):
+            if part.sid in self.roles.detached:
+                start_detached(part)
+                continue
             try:
-                self._start_part(part)
+                self.start_part(part)
                 if self._ends_start(part, last):
                     return
             except ServiceError as problem:
@@ -150,17 +165,22 @@ class Service:
                 affected = self.parts[:position] if isinstance(problem, StartRefusedError) else self.parts
                 with suppress(ServiceError):  # the worker's cleanup tries again
                     for unstopped in self._list_unstopped(affected):
-                        self._stop_part(unstopped, None)
+                        self.stop_part(unstopped, None)
                 raise ServiceError(str(problem)) from problem  # never a refusal: earlier parts were started
 
-    def restart_parts(self, first: str, last: str = "") -> None:
+    def restart_parts(
+        self, first: str, last: str = "", start_detached: Callable[[Part], None] = lambda _: None
+    ) -> None:
         """Stop the part ``first`` and those after it, and start them again like :meth:`start`."""
         affected = self.parts[self.part_ids.index(first) :]
         for part in self._list_unstopped(self.parts):
             if part in affected:
-                self._stop_part(part, None)
+                self.stop_part(part, None)
         for part in affected:
-            self._start_part(part)
+            if part.sid in self.roles.detached:
+                start_detached(part)
+                continue
+            self.start_part(part)
             if self._ends_start(part, last):
                 return
 
@@ -189,7 +209,8 @@ class Service:
                 refusal += f"; {problem}"
             raise ServiceError(refusal)
 
-    def _start_part(self, part: Part) -> None:
+    def start_part(self, part: Part) -> None:
+        """Record and start one part of a group, and wait until it runs."""
         self._emit("member_starting", part)
         self.host.started.write_part(part)
         try:
@@ -231,7 +252,7 @@ class Service:
         total_s = sum(own_s.values())
         for part in self._list_unstopped(self.parts):
             share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
-            self._stop_part(part, None if timeout_s is None else timeout_s * share)
+            self.stop_part(part, None if timeout_s is None else timeout_s * share)
 
     def kill(self) -> None:
         """Kill the parts in reverse order. After an error the watchdog ends the rest."""
@@ -251,7 +272,8 @@ class Service:
         with as_service_error(part.sid):
             require_end(part.sid, self._drivers[part.sid].stop(*part, timeout_s))
 
-    def _stop_part(self, part: Part, timeout_s: float | None) -> None:
+    def stop_part(self, part: Part, timeout_s: float | None) -> None:
+        """Stop one part of a group, verify its end, and remove its record."""
         self._emit("member_stopping", part)
         with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
             if not self.host.started.is_part_started(part):

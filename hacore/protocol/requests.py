@@ -346,6 +346,14 @@ class Job:
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
     follows_upgrade: bool = False
     """Whether the service was last found down during a package upgrade, so that its end is no failure."""
+    optional_members: tuple[str, ...] = ()
+    """The names of the group's members whose failure leaves the others running."""
+    stopped_members: tuple[str, ...] = ()
+    """The names of the members that must not run."""
+    member_restarts: Mapping[str, int] = field(default_factory=dict)
+    """By member: the number of a requested restart. A check stops the member, and the next one starts it."""
+    max_start_pause_s: float = 0.0
+    """For these three kinds of members: the longest pause before a failed start or stop is tried again."""
 
     @property
     def purpose(self) -> Purpose:
@@ -380,6 +388,8 @@ class Health:
     state: str
     """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
     reason: str = ""
+    is_detached: bool = False
+    """Whether the member is optional or stopped by an operator. It has further states: see hacore.documents.checks."""
 
 
 PACKAGE_UPGRADE = "package upgrade"
@@ -432,6 +442,12 @@ class Outcome:
     """Of a search for second copies: the members of the group that it has found."""
     is_self_reporting: bool = field(default=False, compare=False)
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
+    failed_optional: tuple[str, ...] = ()
+    """The optional members that were found to have failed."""
+    is_updated: bool = False
+    """Whether a probe has reported :attr:`Observation.is_updated`."""
+    is_resumed: bool = False
+    """Whether the worker has started a required member that an operator had stopped."""
 
 
 EXIT_NOTICE = "may_have_ended"
@@ -547,6 +563,12 @@ class Observation:
     """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
     running_members: tuple[str, ...] = ()
     """In a group of which some members run: these members."""
+    failed_optional: tuple[str, ...] = ()
+    """The optional members whose failure this probe has found."""
+    is_updated: bool = False
+    """Whether the group has got its current configuration just now, because all changed members were down."""
+    is_released: bool = False
+    """Whether ``next_member`` has waited for an operator instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -567,7 +589,11 @@ class Start(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class RestartMembers(Start):
-    """Stop a member of a group and those after it, and start them again if these stops succeed."""
+    """Stop a member of a group and those after it, and start them again if these stops succeed.
+
+    Optional and stopped members are first stopped or started as the last probe has found due. ``member`` is "" if
+    nothing else is needed.
+    """
 
     member: str
 

@@ -28,6 +28,7 @@ from hacore.documents.node_reports import (
     LoadReport,
     NodeReport,
     is_active,
+    shorten_reason,
 )
 from hacore.documents.schema import Capacity, Usage, dump
 from hacore.drivers.services import ServiceError
@@ -36,6 +37,7 @@ from hacore.drivers.services.local_host import LocalHost, open_service
 from hacore.drivers.stores import Store, StoreError
 from hacore.drivers.watchdogs import watchdog_info
 from hacore.drivers.watchdogs.watchdog_device import HARDWARE_MARK, is_hardware_missing
+from hacore.evidence.detached_parts import assign_roles
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import open_private
@@ -133,19 +135,10 @@ class ReportPublisher(Generic[T]):
                 self._published = report
 
 
-MAX_REASON_LENGTH = 300
-"""How many characters of a problem are published."""
-
-
 def make_problem(error: BaseException) -> Problem:
     """Return an error that has just occurred, as it is published."""
-    reason = _shorten(str(error) if isinstance(error, ServiceError) else repr(error))
+    reason = shorten_reason(str(error) if isinstance(error, ServiceError) else repr(error))
     return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
-
-
-def _shorten(text: str) -> str:
-    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
-    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
 
 
 MIN_FREE_MIB = 200
@@ -333,7 +326,8 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
         began_s, configs = now_s(), _list_configs(duties)
         if began_s >= min(self._all_due_s, self._missing_due_s) or configs != self._configs:
             self._check(duties.node, configs)
-        upgrades = _find_upgrades(LocalHost(self._home, duties.node), configs)
+        whole = {sid: resource.config for sid, resource in duties.resources.items()}
+        upgrades = _find_upgrades(LocalHost(self._home, duties.node), whole)
         self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
         return {**self._missing, **upgrades}
 
@@ -350,7 +344,14 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:
-    return {sid: resource.config for sid, resource in duties.resources.items()}
+    """Return the configurations without optional and stopped members, whose lacks prevent no start."""
+    configs: dict[str, Config] = {}
+    for sid, resource in duties.resources.items():
+        configs[sid] = resource.config
+        if parts := resource.part_ids():
+            detached = assign_roles(parts, resource.optional_members, resource.stopped_members).detached
+            configs[sid] = {**resource.config, "members": [part for part in parts if part not in detached]}
+    return configs
 
 
 class SoftdogCollector(Collector[bool]):

@@ -153,11 +153,14 @@ class Workers(LocalHost):
             if event is None or job.state != "started" or self.read_clock_s() - at_s < SLOW_START_S:
                 continue
             self._member_events.pop(job.sid, None)
+            detached = {part: it for part, it in self._health.report(job.sid).items() if it.is_detached}
+            if event.fields["member"] in detached:  # the later members may run
+                continue
             health = {}
             if event.event == "member_starting":
                 members = [part.sid for part in self.list_parts(job.sid, job.config)]
                 health = dict.fromkeys(members[members.index(event.fields["member"]) :], Health("waiting"))
-            yield Outcome("", job.sid, EXIT_NOTICE, health=health)
+            yield Outcome("", job.sid, EXIT_NOTICE, health=health | detached)
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one

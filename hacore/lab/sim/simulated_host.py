@@ -359,6 +359,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)
         was_running = self._services.is_running(self.node, service)
+        self._services.driver_calls["start", self.node, service, sid] += 1
         self._services.start(self.node, service, sid)
         if not was_running:
             self._engine.record_start(service)
@@ -371,6 +372,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
             if remains := self._engine.find_remains_of_kill(service):
                 return _report_remains(remains)
             self._machine.survivors.add(service)  # hacore has overlooked its container
+        self._services.driver_calls["stop", self.node, service, sid] += 1
         self._services.stop(self.node, service, sid)
         return self._observe_processes(service, sid)
 

@@ -46,7 +46,9 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     ready.unlink()
     cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))
     ready.touch()
-    cluster.wait_for("the next member", lambda: a.has("hacore status | grep 'member.*proc:next.*running'"))
+    cluster.wait_for(
+        "the next member", lambda: a.has("hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")
+    )
 
     a.run(": > /srv/shared/order; systemctl poweroff")
     cluster.wait_for("the shutdown", lambda: not a.is_on())

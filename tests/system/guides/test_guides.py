@@ -84,7 +84,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
         workload.wait_for_rows()
         cluster.fail_disk("node2")
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
-        counted = "2 of 3 in group:shop running unexpected exits: 1"
+        counted = "1 of ocf:shop-disk"
         cluster.wait_for("the count", lambda: counted in " ".join(cluster.run_on("node1", "hacore status").split()))
         for fault in FAULTS:
             workload.measure_gap_s(fault)
@@ -98,7 +98,7 @@ def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
     cluster.run_on("node1", "hacore set group:shop --set shop-db.monitor_timeout_s=5 --set shop-db.stop_timeout_s=15")
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
     cluster.run_on("node2", f"kill -STOP {paused}")
-    counted = "3 of 3 in group:shop running unexpected exits: 1"
+    counted = "unexpected exits: 1, 1 of ocf:shop-db"
     cluster.wait_for("the restart", lambda: counted in " ".join(cluster.run_on("node1", "hacore status").split()))
     cluster.run_on("node2", f"! kill -0 {paused} && su - postgres -c 'psql -c \"SELECT 1\"'")
     assert cluster.find_node(GROUP) == "node2"

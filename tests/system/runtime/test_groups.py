@@ -295,3 +295,59 @@ def test_slow_start_reports_the_members_that_it_waits_for(node: Node, monkeypatc
     wait_until(lambda: bool(node.workers.peek_outcomes()))
     assert [it.health for it in notices] == [dict.fromkeys(("ocf:disk", "ocf:db"), Health("waiting"))]
     assert [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())] == [("success", {})]
+
+
+# ------------------------------------------------------------------------------------ optional and stopped members
+
+WITH_EXTRA = make_group("ip", "extra", "db")
+
+
+def run_with_extra(node: Node, state: str, config: Config = WITH_EXTRA, **more: Any) -> tuple[str, str]:
+    """Return the outcome of a job, and the reported state of the optional member; "" if it runs."""
+    outcome = node.run(state, config, optional_members=("extra",), **more)
+    return outcome.code, outcome.health.get("ocf:extra", Health("")).state
+
+
+def test_optional_member_fails_alone(node: Node) -> None:
+    node.write("start-extra", 1)
+    assert run_with_extra(node, "started") == ("success", "failed")
+    assert node.calls() == "start ip, start extra, stop extra, start db"
+    (node.home / "start-extra").unlink()
+    assert (run_with_extra(node, "watch"), node.calls()) == (("success", ""), "start extra")
+    node.set_running("ip", "db")
+    assert run_with_extra(node, "watch", crash_looping=True) == ("success", "")
+    assert node.calls() == "stop extra, start extra"
+
+
+def test_optional_member_that_cannot_be_stopped_blocks_only_a_move(node: Node) -> None:
+    run_with_extra(node, "started")
+    node.set_running("ip", "db")
+    node.write("stop-extra", 1)
+    assert (run_with_extra(node, "watch"), node.calls()) == (("success", "stuck"), "stop extra")
+    assert (run_with_extra(node, "relocate"), node.running()) == (("stuck", "stuck"), {"ip"})
+
+
+def test_optional_member_whose_agent_rejects_its_settings_blocks_no_move(node: Node) -> None:
+    for action in ("validate-all", "start", "monitor", "stop"):
+        node.write(f"{action}-extra", 6)
+    assert run_with_extra(node, "started") == ("success", "failed")
+    assert (run_with_extra(node, "relocate"), node.running()) == (("success", ""), set())
+
+
+def test_former_optional_member_is_never_started_again(node: Node) -> None:
+    run_with_extra(node, "started")
+    node.set_running("ip", "db")
+    assert (run_with_extra(node, "watch", make_group("ip", "db")), node.calls()) == (
+        ("success", "failed"),
+        "stop extra",
+    )
+
+
+def test_stopped_member_waits_for_the_stop_of_later_ones(node: Node) -> None:
+    node.run("started")
+    node.write("stop-db", 1)
+    assert (node.run("watch", stopped_members=("disk",)).code, node.calls()) == ("success", "stop db")
+    (node.home / "stop-db").unlink()
+    assert (node.run("watch", stopped_members=("disk",)).code, node.calls()) == ("success", "stop db, stop disk")
+    outcome = node.run("watch", {**CONFIG, "db": {"agent": "test:it"}}, crash_looping=True)
+    assert (outcome.failed_member, outcome.is_updated, node.calls()) == ("", True, "start disk, start db")

@@ -37,10 +37,28 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
         ("--members unit:a --set a=1", "--set a.KEY=VALUE"),
         ("--members unit:a,unit:b --set b.unit=a.service", "two members of group:shop manage a.service"),
         ("--members ocf:a --set a.agent=test:a --set a.check_level=3", "'check_level' must be"),
+        ("--members unit:a --optional-members b", "has no member 'b'; its members: a"),
+        ("--members unit:a,unit:b --optional-members a,unit:b", "needs a member that is not optional"),
     ],
 )
 def test_invalid_group_is_refused(cluster: FakeCluster, options: str, error: str) -> None:
     assert error in cluster.run_refused(*ADD, *options.split())
+
+
+def test_requests_for_one_member(cluster: FakeCluster) -> None:
+    cluster.run_ok(*ADD, "--members", "unit:a,unit:b,unit:c", "--optional-members", "c")
+    cluster.put(STATUS, {"services": {"group:shop": {"state": "started", "node": "node1", "request_id": "1"}}})
+    for verb in ("stop", "restart"):
+        assert f"run `hacore {verb} group:shop`" in cluster.run_refused(verb, "group:shop", "--member", "a")
+    for verb in ("stop", "start", "restart"):
+        assert "has no member ''" in cluster.run_refused(verb, "group:shop", "--member", "")
+    assert "group:shop/c" in cluster.run_ok("restart", "group:shop", "--member", "c", "--dry-run")
+    cluster.run_ok("stop", "group:shop", "--member", "unit:b")
+    for verb in ("start", "restart"):
+        assert "`hacore start group:shop --member b`" in cluster.run_refused(verb, "group:shop", "--member", "c")
+    assert "stopped_members" in cluster.run_ok("export")
+    cluster.run_ok("set", "group:shop", "--members", "unit:a")
+    assert not [key for key in cluster.value(RESOURCES)["group:shop"] if "member" in key]
 
 
 def test_member_is_no_service(cluster: FakeCluster) -> None:

@@ -159,3 +159,12 @@ UP, DOWN = Unit("a.service", "active"), Unit("a.service", "inactive", links=Unit
 def test_upgrade(activity: PackageActivity, units: list[Unit], was_started: bool, is_upgraded: bool) -> None:
     software = Software(("program",), ("unit",), units)
     assert is_being_upgraded(activity, software, frozenset, was_started=was_started) == is_upgraded
+
+
+def test_group_runs_without_a_detached_part_but_does_not_end_without_it() -> None:
+    reports = [Report("running"), Report("stopped"), Report("failed"), Report("error")]
+    for report in reports:
+        extra = judge("ocf:extra", [report])
+        up, down = (judge_group([extra, judge("ocf:db", [it])], {"ocf:extra"}) for it in reports[:2])
+        assert up.state == "running"
+        assert (down.state == "stopped") == (report.state == "stopped")

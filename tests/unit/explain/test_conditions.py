@@ -90,6 +90,11 @@ def with_health(state: str) -> Example:
     return Example(lrm={"health": {"1": {WHOLE: {"state": state, "reason": "refused"}}}})
 
 
+def with_member(state: str, reason: str = "", **settings: list[str]) -> Example:
+    health = {"proc:b": {"state": state, "reason": reason, "is_detached": True}}
+    return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, lrm={"health": {"1": health}})
+
+
 def with_copy(state: str) -> Example:
     return Example(documents={"copies/node2": {WEB: {"state": state, "at_s": NOW_S - 60, "count": 1}}})
 
@@ -182,6 +187,10 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.SERVICE_UNHEALTHY: with_health("unhealthy"),
     WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
     WarningCode.HEALTH_PENDING: with_health("starting"),
+    WarningCode.MEMBER_FAILED: with_member("failed", "exit code 1", optional_members=["b"]),
+    WarningCode.MEMBER_STUCK: with_member("stuck", "timed out", optional_members=["b"]),
+    WarningCode.MEMBER_STOPPED: with_member("disabled", stopped_members=["b"]),
+    WarningCode.MEMBER_PENDING: with_member("disabled"),
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
     WarningCode.STOP_FAILED: Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True}),
     WarningCode.LOCATION_UNCERTAIN: Example(record={"state": "error", "target": "node2"}),

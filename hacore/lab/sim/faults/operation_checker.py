@@ -2,7 +2,8 @@
 
 Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
 the simulated machines with ``status``, ``why waiting`` and the metrics.
-Calm is checked for each decision of a master, against the documents that this master has read.
+Calm is checked for each decision of a master, against the documents that this master has read, and for each
+operation of a worker on a group with optional or stopped members, against its job.
 DependentsFollow is checked with Availability, against the starts that workers have really made.
 
 Rules and memory are interpreted here once more, because the code of placement must not judge itself.
@@ -47,6 +48,7 @@ from hacore.explain.conditions import OFFLINE_STATES, Condition, Subject, Warnin
 from hacore.explain.observer import MasterTransaction
 from hacore.explain.pending import explain_waiting
 from hacore.explain.wording import describe_entry
+from hacore.lab.sim.cluster_state import GROUP_PARTS
 from hacore.lab.sim.node_state import Node, SimProcess
 from hacore.lab.sim.operators import Operator
 from hacore.lab.sim.simulator import Simulator
@@ -54,7 +56,19 @@ from hacore.lab.sim.skip_idle import advance, state_fingerprint
 from hacore.manager.dry_run import with_documents
 from hacore.manager.node_checks import read_checks
 from hacore.protocol import properties
-from hacore.protocol.requests import Committed, Request, RestartMembers, RowDecision, RowFired, Snapshot, Start
+from hacore.protocol.requests import (
+    WHOLE,
+    Committed,
+    Job,
+    Probe,
+    Request,
+    RestartMembers,
+    RowDecision,
+    RowFired,
+    Snapshot,
+    Start,
+    Stop,
+)
 
 NEEDS_OPERATOR = frozenset(
     {
@@ -226,6 +240,8 @@ class OperationChecker:
         self.sim, self.limit_s, self.operator = sim, limit_s, Operator(sim)
         self._rows: dict[Node, Sequence[RowDecision]] = {}
         """The rows of the last decision of each node's CRM."""
+        self._forbidden: dict[tuple[Node, str], dict[tuple[str, str, str, str], int]] = {}
+        """By node and group: the driver's calls that must not follow the last probe, with their counts until then."""
         self._dependencies = DependencyWatch(sim)
 
     def read_view(self) -> ClusterView:
@@ -266,12 +282,23 @@ class OperationChecker:
                 yield f"{sid} is shown as {service.state}, but runs on {nodes}"
             if service.requested == "started" and not nodes and not _list_warnings(view, sid):
                 yield f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
+            if service.running and service.members:
+                yield from self._find_untrue_members(view, sid)
             answer = explain_waiting(view, ClusterHistory(), sid, None).short
             if not self._is_true_answer(sid, answer):
                 yield f"`why waiting` answers '{answer}', but {sid} runs on {nodes}"
         for metric, labels, value in list_state_samples(view.nodes, view.services):
             if not self._is_true_sample(view, metric, labels, value):
                 yield f"the metric {metric}{labels} is {value:g}"
+
+    def _find_untrue_members(self, view: ClusterView, sid: str) -> Iterator[str]:
+        service = view.services[sid]
+        running = self.sim.services.running_parts(service.node, sid)
+        for member in service.members:
+            if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
+                yield f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}"
+            if member.id not in running and member.requested == "started" and not _list_warnings(view, sid):
+                yield f"{member.id} of {sid} is down without a warning"
 
     def _is_true_answer(self, sid: str, answer: str) -> bool:
         """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
@@ -315,6 +342,7 @@ class OperationChecker:
             self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
             view = self.read_view()
             if not (down := [sid for sid in view.services if self._is_needlessly_down(view, sid)]):
+                self._check_members()
                 return
             conditions = [it for it in _list_warnings(view, down[0]) if it.code in NEEDS_OPERATOR]
             if not remedies_left or not any(self._follow_warning(condition) for condition in conditions):
@@ -322,6 +350,28 @@ class OperationChecker:
         service, codes = view.services[down[0]], ", ".join(it.code for it in _list_warnings(view, down[0]))
         text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         self.sim.checker.fail(properties.AVAILABILITY, text)
+
+    def _check_members(self) -> None:
+        """Check that the members of each running group are as requested, except those that a fault holds."""
+        end_s = self.sim.now + self.limit_s
+        while problem := next(self._find_wrong_members(self.read_view()), ""):
+            if self.sim.now > end_s:
+                self.sim.checker.fail(properties.AVAILABILITY, problem)
+                return
+            self.sim.run(self.sim.timing.monitor_s)
+
+    def _find_wrong_members(self, view: ClusterView) -> Iterator[str]:
+        services = self.sim.services
+        for sid, service in view.services.items():
+            if not (service.running and service.members and self._is_healthy(self.sim.nodes[service.node])):
+                continue
+            if sid in services.stuck or (service.node, sid) in services.missing_images:
+                continue
+            group, running = view.resources[sid], services.running_parts(service.node, sid)
+            wanted = _list_wanted_parts(group.optional_members, group.stopped_members)
+            missing = [part for part in wanted if part not in running and (sid, part) not in services.failing_parts]
+            if missing or not {*running} <= {*wanted}:
+                yield f"{sid} should run {wanted}, but runs {running}"
 
     def _await_reaction(self) -> None:
         """Run for ``limit_s``, or until nothing changes, the status is true, and hacore has no service to start."""
@@ -411,14 +461,40 @@ class OperationChecker:
     # -------------------------------------------------------------------------------------------------------- calm
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
-        """Follow the starts of services, and the decisions of masters."""
-        if type(request) is Start or type(request) is RestartMembers:
+        """Follow the decisions of masters, and the operations of workers."""
+        if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
+            self._follow_worker(process, request)
+        if type(request) is Start or (type(request) is RestartMembers and request.member):
             self._dependencies.record_start(request)
         elif type(request) is RowFired and request.decisions:
             self._rows[process.node] = request.decisions
         elif type(answer) is Committed and STATUS in (writes := getattr(request, "writes", {})):
             rows = self._rows.pop(process.node, ())
             self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
+
+    def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
+        """Check that no stopped member is started, and that no optional or stopped one disturbs the others."""
+        key, calls = (worker.node, request.sid), self.sim.services.driver_calls
+        if isinstance(request, Probe):
+            self._forbidden[key] = {call: calls[call] for call in self._list_forbidden_calls(worker)}
+        for call, count in self._forbidden.get(key, {}).items():
+            if calls[call] != count:
+                verb, node, sid, part = call
+                self.sim.checker.fail(properties.CALM, f"{node} has no reason to {verb} {part} of {sid}")
+
+    def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
+        job: Job = worker.machine.job
+        services, node, sid, optional = self.sim.services, worker.node.name, job.sid, job.optional_members
+        allowed = _list_wanted_parts(optional, job.stopped_members)
+        yield from (("start", node, sid, part) for part in GROUP_PARTS if part not in allowed)
+        if job.state != "watch" or job.restart or sid in services.hidden:
+            return
+        wanted = _list_wanted_parts(optional, [*job.stopped_members, *job.member_restarts])
+        passing = [part for part in (*wanted, WHOLE) if not worker.root.health.find_failed_check(sid, part)]
+        working = [part for part in services.running_parts(node, sid) if part in passing]
+        required = {part for part in wanted if part.partition(":")[2] not in optional}
+        if WHOLE in passing and required and required.issubset(working):
+            yield from (("stop", node, sid, part) for part in working)
 
     def _check_decision(self, decision: MasterTransaction) -> None:
         """Check that each running service that is stopped or moved has a reason, and that the history names it."""
@@ -447,6 +523,18 @@ class OperationChecker:
 
     def on_node_off(self, node: Node, reason: str) -> None:
         """Ignore the event."""
+
+
+def _list_wanted_parts(optional: Collection[str], stopped: Collection[str]) -> list[str]:
+    """Return the parts of a group that should run with these settings."""
+    wanted = []
+    for part in GROUP_PARTS:
+        name = part.partition(":")[2]
+        if name not in stopped:
+            wanted.append(part)
+        elif name not in optional:
+            break
+    return wanted
 
 
 def _list_warnings(view: ClusterView, sid: str) -> list[Condition]:
