@@ -11,7 +11,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.api import configuration, control, edits, members, node_queries, repairs
+from hacore.api import configuration, control, drill, edits, members, node_queries, repairs
 from hacore.api.arguments import check_arguments, convert_argument, require_member
 from hacore.api.configuration import RequestedState, revise
 from hacore.api.control import plan_command
@@ -174,6 +174,7 @@ class Cluster(StoreConnection):
     migrate = control.migrate
     relocate = control.relocate
     cancel_migration = control.cancel_migration
+    drill = drill.drill
 
     enable_maintenance = control.enable_maintenance
     disable_maintenance = control.disable_maintenance

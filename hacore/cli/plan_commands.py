@@ -1,11 +1,15 @@
-"""``hacore plan`` and ``--dry-run``: preview the effect of a change or failure on a copy of the documents."""
+"""``hacore plan`` and ``--dry-run``: preview the effect of a change or failure on a copy of the documents.
+
+``hacore drill`` checks what a plan assumes: that the starts succeed.
+"""
 
 from __future__ import annotations
 
 import json
+import signal
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import IO, Any
 
@@ -13,6 +17,7 @@ import click
 
 from hacore.api.cluster import Planner
 from hacore.api.configuration import RequestedState
+from hacore.api.drill import ANSWER_TIMEOUT_S, MOVE_TIMEOUT_S, DrillReport
 from hacore.api.edits import Applied
 from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.store_access import read_unchecked
@@ -292,3 +297,89 @@ def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, .
         yield "node", fields["node"], "is in maintenance"
     elif kind == "command_refused":
         yield "refused", fields["command"], fields["reason"]
+
+
+@click.command(short_help="Check or rehearse the failover of a service.")
+@service_argument
+@click.option("--move", is_flag=True, help="Also run it on each standby, and return it. Each move is an outage.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(0),
+    default=ANSWER_TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long the nodes may take to answer.",
+)
+@click.option(
+    "--move-timeout",
+    "move_timeout_s",
+    type=click.FloatRange(0),
+    default=MOVE_TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long a move to a standby may take, including the health check.",
+)
+@json_option
+@click.pass_context
+def drill(ctx: click.Context, sid: str, *, move: bool, timeout_s: float, move_timeout_s: float, as_json: bool) -> None:
+    """Check whether a running service would fail over, together with those that must stay with it.
+
+    Nothing is started or stopped. Each standby checks the units, agents, programs, images, devices, users and secrets
+    of the service. Files are compared with the active node's: those that its settings and units name, those of a unit's
+    package, and /etc/NAME of a unit, agent or program. --json lists them. Files on a disk that the service mounts are
+    left out. OCF agents run validate-all, unless they need that disk.
+
+    \b
+      ready       all checks have passed
+      unverified  something cannot be checked without a start
+      differs     something is not as on the active node
+      not ready   a start would fail
+      no answer   the node is offline, or has not answered in time
+      excluded    by a rule, by maintenance, or for lack of memory
+
+    --move relocates the service to each node with one of the first three verdicts, waits for its health check, and
+    returns it. Guests are shut down, too, because a failover boots them. After a failure or Ctrl-C, the service
+    returns at once; a second Ctrl-C leaves it where it is. Its failback and rebalancing are off meanwhile.
+
+    Exit codes: 0 each node that is not excluded is ready, or has run the service; 1 otherwise; 2 usage error.
+
+    \b
+    Examples:
+      hacore drill group:shop
+      hacore drill group:shop --move
+    """
+    for number in (signal.SIGTERM, signal.SIGHUP):  # a move of its address may end the operator's session
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, _interrupt_once)
+            ctx.call_on_close(partial(signal.signal, number, signal.SIG_DFL))
+    result = open_cluster().drill(sid, move=move, timeout_s=timeout_s, move_timeout_s=move_timeout_s)
+    print_answer(dump(result), _describe_drill(result, move=move), as_json)
+    ctx.exit(0 if result.passed else 1)
+
+
+def _interrupt_once(*_: object) -> None:
+    """Act like Ctrl-C. The end of a session sends several signals, which must not interrupt the return."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
+def _describe_drill(result: DrillReport, *, move: bool) -> Iterator[str]:
+    rows = [(result.node, "active", f"{', '.join(result.services)}; items to compare: {len(result.compared)}")]
+    for node, standby in result.standbys.items():
+        first, *others = [remark.text for remark in standby.remarks] or [""]
+        rows += [(node, standby.verdict.replace("_", " "), first), *(("", "", text) for text in others)]
+    yield from format_columns(rows)
+    yield from (f"obstacle: {obstacle}" for obstacle in result.obstacles)
+    goal = "healthy" if result.has_health_check else "started"
+    for step in result.moves:
+        outcome = f"failed: {step.problem}" if step.problem else f"{goal} after a downtime of {step.downtime_s} s"
+        yield f"move to {step.node}: {outcome}"
+    if result.moves:
+        yield "Downtimes count from the request. After the failure of a node, add the time that `hacore timing` shows."
+        if not result.has_health_check:
+            yield "The service has no health check, so clients may have waited longer."
+    elif move:
+        yield "Nothing was moved."
+    yield "The drill has passed." if result.passed else "The drill has not passed."

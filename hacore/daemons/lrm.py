@@ -15,7 +15,14 @@ from hacore.daemons.job_queue import JobQueue
 from hacore.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
 from hacore.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.daemons.shutdown import LrmShutdown
-from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
+from hacore.documents.node_reports import (
+    CHECKS_REPORT,
+    COPIES_REPORT,
+    DEFECTS_REPORT,
+    HANGS_REPORT,
+    PRESENCE_REPORT,
+    drill_request_key,
+)
 from hacore.documents.rules import compile_rules, rules_of
 from hacore.documents.schema import (
     ADMITTED,
@@ -241,7 +248,7 @@ class Lrm(Daemon):
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
-        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node)]
+        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node), drill_request_key("")]
         if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)

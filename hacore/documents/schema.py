@@ -16,7 +16,7 @@ containment/*   each node's LRM: see hacore.documents.node_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.manager.node_checks
 defects/<node>  that node's daemons: see hacore.daemons.defects, also for hangs/*
-replica/*       see hacore.documents.node_reports
+replica/*       see hacore.documents.node_reports, also for drill/*
 lock/*          see hacore.protocol.locks
 machine/*       see hacore.manager.node_lifecycle, also for refused/*
 timing/*        each node's main process: see hacore.manager.node_lifecycle

@@ -23,7 +23,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.documents.node_reports import NODE_REPORTS, NodeReport, ReplicaRecord, record_key
+from hacore.documents.node_reports import (
+    NODE_REPORTS,
+    DrillRequest,
+    NodeReport,
+    ReplicaRecord,
+    drill_request_key,
+    record_key,
+)
 from hacore.documents.rules import Rule
 from hacore.documents.schema import (
     ADMITTED,
@@ -172,6 +179,7 @@ _TYPES_BY_PREFIX = {
     lrm_key(""): _LRM_STATUS,
     **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
     record_key(""): DocumentType(ReplicaRecord),
+    drill_request_key(""): DocumentType(DrillRequest),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

@@ -37,6 +37,7 @@ from hacore.reports.collectors import (
     AuthorityCollector,
     Collector,
     DiskCollector,
+    DrillCollector,
     LoadCollector,
     PrerequisiteCollector,
     ReportPublisher,
@@ -74,8 +75,10 @@ class LrmHost(DaemonHost[Lrm]):
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = CheckRunner(node, self.wake)
         self.disk = DiskCollector(home)
+        self.drills = DrillCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
+            self.drills,
             ContainmentCollector(killer.examiner),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
@@ -112,6 +115,7 @@ class LrmHost(DaemonHost[Lrm]):
 
     def observe_documents(self, _request: Read, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
+        self.drills.observe(snapshot)
 
     def run_round(self) -> Sleep | None:
         """Run one round. While it guards services, the LRM continues after an unexpected exception.

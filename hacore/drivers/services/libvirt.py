@@ -35,6 +35,7 @@ from hacore.drivers.services.service_processes import service_file
 from hacore.drivers.services.settings import Seconds, TypeSettings
 from hacore.drivers.services.starters import LIBVIRT_DIR, QEMU_PID_DIR
 from hacore.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
+from hacore.evidence.readiness import Requirement
 from hacore.evidence.verdicts import judge
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
@@ -54,6 +55,7 @@ from hacore.operations.driver import (
     NotProvisionedError,
     ServiceError,
     Starters,
+    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -288,25 +290,55 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
                 advice = "run `virsh secret-define` and `virsh secret-set-value`"
                 raise NotProvisionedError(f"{sid}: libvirt lacks the secret {secret}, or its value; {advice}")
 
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield the guest's file, and the disks, bridges and firmware that it names."""
+        yield Requirement("file", str(config["file"]), is_certain=True)
+        domain = _read_file(sid, config)
+        for source in (*domain.findall("devices/disk/source"), *domain.findall("devices/filesystem/source")):
+            if path := source.get("file") or source.get("dev") or source.get("dir"):
+                yield Requirement("device", path, is_certain=not source.get("startupPolicy"))
+        for source in domain.findall("devices/interface/source"):
+            if interface := source.get("bridge") or source.get("dev"):
+                yield Requirement("path", f"/sys/class/net/{interface}", is_certain=True)
+        for element in ("devices/emulator", "os/loader", "os/kernel", "os/initrd"):
+            if path := domain.findtext(element, "").strip():
+                yield Requirement("path", path, is_certain=True)
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Check that libvirt answers, and has the guest's type, networks and volumes."""
+        domain = _read_file(sid, config)
+        _virsh(sid, "domcapabilities", "--virttype", domain.get("type", "qemu"))
+        for source in domain.findall("devices/interface/source[@network]"):
+            if (network := source.attrib["network"]) not in _virsh(sid, "net-list", "--name").splitlines():
+                raise NotProvisionedError(f"{sid}: its network is not active; run `virsh net-start {network}`")
+        for source in domain.findall("devices/disk/source[@pool][@volume]"):
+            _virsh(sid, "vol-path", "--pool", source.attrib["pool"], "--vol", source.attrib["volume"])
+        if domain.findall("devices/disk[@type='network']") or domain.findall("devices/hostdev"):
+            raise UnverifiableError(f"{sid}: only a start shows whether it gets its network disks and host devices")
+
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, find without the last writes, or fail to write."""
+        return next(self.list_risks(sid, config), "")
+
+    def list_risks(self, sid: str, config: Config) -> Iterator[str]:
         domain = _read_file(sid, config)
         live = _read_status(sid, config).domain if _find_processes(sid, config) else None
         if live is not None and (unlisted := _list_images(live) - _list_images(domain)):
-            return f"{sid} writes to {min(unlisted)}, which is not in {config['file']}, so its next boot loses data"
+            yield f"{sid} writes to {min(unlisted)}, which is not in {config['file']}, so its next boot loses data"
         for disk in domain.findall("devices/disk"):
             if disk.findall("driver[@cache='unsafe']"):
-                return f"{sid} has a disk with cache='unsafe', so a failover loses data"
+                yield f"{sid} has a disk with cache='unsafe', so a failover loses data"
             if _is_writable(disk) and (path := _find_image(sid, disk)) and is_local(path):
-                return f"{sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
+                yield f"{sid} has the local disk {path}, so it cannot be recovered unless its group mounts that"
         has_uefi = domain.findall("os[@firmware='efi']") or domain.findall("os/loader[@type='pflash']")
         nvram = domain.findtext("os/nvram", "").strip() or NVRAM_DIR
         if has_uefi and is_local(nvram):
-            return f"{sid} has its UEFI variables in {nvram}, so a recovery lacks them unless nodes share that"
+            yield f"{sid} has its UEFI variables in {nvram}, so a recovery lacks them unless nodes share that"
         risk = _explain_tpm_loss(sid, domain if live is None else live)
         if not risk and domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
-            return f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
-        return risk or _explain_ceph_locks(sid, domain)
+            yield f"{sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
+        if risk := risk or _explain_ceph_locks(sid, domain):
+            yield risk
 
     # ------------------------------------------------------------------------------------------------------- changing
 

@@ -31,12 +31,13 @@ from xml.etree import ElementTree
 
 from msgspec import Meta, field
 
-from hacore.drivers.services import footprint, held_resources, starters
+from hacore.drivers.services import footprint, held_resources, requirements, starters
 from hacore.drivers.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.drivers.services.footprint import Footprint
 from hacore.drivers.services.service_processes import ServiceProcesses, service_file
 from hacore.drivers.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 from hacore.evidence.observations import Evidence, HeldResource, Observations, PendingStart, Report, Software, Unknown
+from hacore.evidence.readiness import Requirement
 from hacore.evidence.verdicts import NO, YES, judge_end
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
@@ -46,10 +47,12 @@ from hacore.operations.driver import (
     Containment,
     Inspectable,
     NotInstalledError,
+    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
     StartRefusedError,
+    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -146,6 +149,30 @@ def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
     return is_bind or is_share or not _name_disk(device).startswith("/")
 
 
+_USER_PARAMETERS = {"user", "pgdba", "named_user", "tomcat_user"}
+_PROVIDED_PATHS = {
+    "Filesystem": {"directory": "{}"},
+    "LVM": {"volgrpname": "/dev/{}"},
+    "LVM-activate": {"vgname": "/dev/{}"},
+    "Raid1": {"raiddev": "{}"},
+    "ZFS": {"pool": "/{}"},
+    "crypt": {"crypt_dev": "/dev/mapper/{}"},
+    "iscsi": {"target": "/dev/disk/by-path"},
+    "mdraid": {"md_dev": "{}"},
+    "symlink": {"link": "{}"},
+}
+"""By agent and parameter: the path that exists only while the service runs."""
+
+
+def _list_storage(agent: str, parameters: Mapping[str, str]) -> Iterator[Requirement]:
+    """Yield the paths that an agent provides, and the disks that it needs."""
+    for name, value in parameters.items():
+        if pattern := _PROVIDED_PATHS.get(agent, {}).get(name):
+            yield Requirement("provided", pattern.format(value))
+        elif _PARAMETERS.get(agent, {}).get(name) is _name_disk and not _can_mount_twice({"device": value}):
+            yield Requirement("device", value if value.startswith("/") else _name_disk(value), is_certain=True)
+
+
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
 MONITOR_TIMEOUT_S = 20.0
@@ -158,15 +185,15 @@ LEFTOVER_S = 3.0
 TERMINATE_S = 10.0
 """Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
 
-SUCCESS, NOT_INSTALLED, NOT_RUNNING, PROMOTED = 0, 5, 7, 8
+SUCCESS, BAD_PARAMETERS, NOT_IMPLEMENTED, NOT_INSTALLED, NOT_RUNNING, PROMOTED = 0, 2, 3, 5, 7, 8
 RUNNING_CODES = {SUCCESS, PROMOTED, 190, 191}
 BROKEN_CODES = {1, 9}
 INVALID_CODES = {4, NOT_INSTALLED, 6}
 """The answers to ``validate-all`` that prevent a start. Agents without that action answer 1, 2 or 3, and nginx answers
 2 for valid configurations."""
 ERROR_MEANINGS = {
-    2: "bad parameters",
-    3: "not implemented",
+    BAD_PARAMETERS: "bad parameters",
+    NOT_IMPLEMENTED: "not implemented",
     4: "not permitted",
     NOT_INSTALLED: "something that the agent needs is missing on this node",
     6: "bad configuration",
@@ -263,11 +290,44 @@ class OcfDriver(Inspectable, Packaged):
         values = map(str, _check_parameters(sid, config).values())
         return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
 
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield the agent, its secrets, and the disks, files and users that its parameters or their defaults name."""
+        agent, parameters = _agent_path(sid, config), _check_parameters(sid, config)
+        plain = _list_plain_parameters(sid, config)
+        yield from _list_storage(agent.name, plain)
+        yield from requirements.list_secrets(parameters.values())
+        if not agent.exists():
+            raise NotProvisionedError(f"{sid}: its agent {agent} is missing")
+        yield Requirement("program", str(agent), is_certain=True)
+        yield Requirement("program", agent.name)
+        yield from requirements.list_usual_files(agent.name)
+        for described in _read_meta_data(sid, config).iterfind("parameters/parameter"):
+            name = described.get("name", "")
+            defaults = (content.get("default", "") for content in described.iterfind("content"))
+            value = plain.get(name, next(defaults, ""))
+            yield from requirements.list_named_paths(value)
+            if value and name in _USER_PARAMETERS:
+                yield Requirement("user", value)
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Check the link, and run ``validate-all``, unless the agent would miss its files."""
+        agent = agent_id(sid, config)
+        for report in _observe_link(sid, config):
+            raise NotProvisionedError(f"{sid}: {report.text}")
+        if OcfSettings.get(sid, config, "validate") and _agent_path(sid, config).exists() and not lacks_data:
+            result = self._validate(sid, config)
+            is_usual = (agent, result.code) == ("heartbeat:nginx", BAD_PARAMETERS)
+            if result.code not in {SUCCESS, NOT_IMPLEMENTED} and not is_usual:
+                raise UnverifiableError(f"{sid}: validate-all of {agent} failed: {_failure_reason(result)}")
+        device = _list_plain_parameters(sid, config).get("device", "")
+        if agent.endswith(":Filesystem") and re.match(r"//|[^/]*:/", device):
+            raise UnverifiableError(f"{sid}: only a mount shows whether this node may use {device}")
+        if agent in ENGINE_AGENTS:
+            raise UnverifiableError(f"{sid}: {agent} does not show which images and disks it needs")
+
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""
-        plain = {
-            name: str(value) for name, value in _check_parameters(sid, config).items() if not isinstance(value, dict)
-        }
+        plain = _list_plain_parameters(sid, config)
         with as_service_error(sid):
             named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
             return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
@@ -330,12 +390,17 @@ class OcfDriver(Inspectable, Packaged):
             raise ServiceError(f"{sid}: {report.text}")
         timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
         if OcfSettings.get(sid, config, "validate"):
-            result = self._run_agent(sid, config, "validate-all", timeout_s)
-            if result.code in INVALID_CODES:
-                error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
-                raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
+            self._validate(sid, config)
         with as_service_error(sid), self._watch_start(sid, config):
             self._run_action(sid, config, "start", timeout_s)
+
+    def _validate(self, sid: str, config: Config) -> ProcessResult:
+        """Run ``validate-all``. Raises :class:`ServiceError` if its answer prevents a start."""
+        result = self._run_agent(sid, config, "validate-all", OcfSettings.get_timeout_s(config, "start_timeout_s"))
+        if result.code in INVALID_CODES:
+            error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
+            raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
+        return result
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
@@ -541,6 +606,11 @@ def _check_parameters(sid: str, config: Config) -> _Parameters:
     return parameters
 
 
+def _list_plain_parameters(sid: str, config: Config) -> dict[str, str]:
+    """Return the parameters that are not in secret files."""
+    return {name: str(value) for name, value in _check_parameters(sid, config).items() if not isinstance(value, dict)}
+
+
 def _parameters(sid: str, config: Config) -> dict[str, str]:
     """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
     return {
@@ -568,14 +638,18 @@ def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], nod
     }
 
 
-def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
-    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters."""
+def _read_meta_data(sid: str, config: Config) -> ElementTree.Element:
     agent = _agent_path(sid, config)
     result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, _agent_environment(sid, agent, {}, ""))
     try:
-        meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
+        return ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
     except ElementTree.ParseError as error:
         raise ServiceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
+
+
+def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
+    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters."""
+    meta_data = _read_meta_data(sid, config)
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
     if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
         raise ServiceError(

@@ -35,13 +35,14 @@ from typing import Annotated, ClassVar
 
 from msgspec import Meta, field
 
-from hacore.drivers.services import starters
+from hacore.drivers.services import requirements, starters
 from hacore.drivers.services.execution import await_turn, launch, raise_if_cancelled, wait_until
 from hacore.drivers.services.execution.helper_process import clean_environment
 from hacore.drivers.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.drivers.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.drivers.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 from hacore.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
+from hacore.evidence.readiness import Requirement
 from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
@@ -150,6 +151,15 @@ class ProcessDriver(Inspectable, Packaged):
         command = ProcSettings.parse(sid, config).command
         words = command.strip().removeprefix("exec ").split() if isinstance(command, str) else command
         return Software(tuple(words[:1]))
+
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield its directory, its secrets, and what its command and its variables name."""
+        settings = ProcSettings.parse(sid, config)
+        _, directory, variables = _describe_start(settings)
+        yield Requirement("path", directory, is_certain=True)
+        yield from requirements.list_secrets(settings.environment.values())
+        yield from requirements.list_command_requirements(sid, settings.command, directory, variables.get("PATH"))
+        yield from requirements.list_named_paths(" ".join(variables.values()))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""

@@ -1,5 +1,6 @@
 """Types the guides for groups and virtual addresses as they are written, and injects faults."""
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -68,6 +69,20 @@ def test_nfs(cluster: GuideCluster) -> None:
     node = cluster.wait_for_move("group:nfs", "node2")
     assert cluster.run_on_client(f"nfs-cat 'nfs://{cluster.address}/files/note.txt?version=4'") == note
     assert cluster.find_mounts() == {node}
+
+
+@needs_postgresql
+def test_drill(cluster: GuideCluster) -> None:
+    cluster.follow("postgresql.md")
+    cluster.run_on("node1", "hacore drill group:shop")
+    cluster.run_on("node1", "echo '# changed' >> /etc/default/pgsql")
+    cluster.run_on("node3", "rm /dev/disk/by-id/SHARED; sed -i 's/^postgres:x:/&9/' /etc/passwd")
+    output = " ".join(cluster.run_on("node1", "! hacore drill group:shop --move").split())
+    assert "/etc/default/pgsql exists, but is missing or unused on node2" in output
+    assert "node3 not ready ocf:shop-disk: /dev/disk/by-id/SHARED is missing" in output
+    assert "the user postgres differs" in output
+    assert re.findall(r"move to (\w+): (?:started|healthy)", output) == ["node1", "node2"]
+    assert cluster.find_mounts() == cluster.find_address() == {"node2"}
 
 
 @needs_postgresql

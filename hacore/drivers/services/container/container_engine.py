@@ -161,7 +161,7 @@ class Engine:
 
     def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
         """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
-        files = [word for file in self._list_files() for word in ("--file", file)]
+        files = [word for file in self.list_files() for word in ("--file", file)]
         try:
             text = self.call(
                 "compose", "--project-name", self.name, *files, "config", "--format=json", variables=variables
@@ -190,7 +190,7 @@ class Engine:
             service.setdefault("logging", {"driver": "journald", "options": {"tag": self.sid}})
         return project
 
-    def _list_files(self) -> list[str]:
+    def list_files(self) -> list[str]:
         """Return the Compose file, and its override file if there is one."""
         # With --file, Compose adds no override file by itself. A helper looks for one, because NFS may hang.
         main = re.fullmatch(r"(.*/)(docker-)?compose\.ya?ml", self.compose_file)
