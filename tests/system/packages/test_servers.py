@@ -146,3 +146,22 @@ def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> No
     script = f"systemd-cat timeout 60 sh -c 'for word in first second third; do echo drbd:r0 $word; done; {wait}'"
     cluster.a.run_ok(f"echo $$ > /sys/fs/cgroup/system.slice/hacore.service/cgroup.procs; {script}; journalctl --sync")
     assert re.findall(r"drbd:r0 (\w+)", cluster.a.run_ok("hacore logs drbd:r0 --lines 2")) == ["second", "third"]
+
+
+def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
+    a, b = cluster.machines
+    slow_job = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-job 1000\nTimeoutStopSec=10"
+    for machine in cluster.machines:
+        machine.write(
+            "/etc/systemd/system/dpkg-db-backup.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms"
+        )
+        machine.write("/etc/systemd/system/dpkg-db-backup.service.d/slow.conf", slow_job)
+        machine.run_ok("cp /bin/sleep /usr/local/bin/slow-job; systemctl daemon-reload")
+    sid = add_as_advised(cluster, "unit:dpkg-db-backup.timer", "--stop-timeout 5")
+    programs = {sid: ("slow-job",)}
+    with forbid_double_runs(cluster.machines, programs):
+        wait_until_running(cluster, programs, b, exits=0)
+        b.run_ok(f"hacore relocate {sid} a")
+        wait_until_running(cluster, programs, a, exits=0)
+        cluster.net.unplug(0)
+        wait_until_running(cluster, programs, b, exits=0)
