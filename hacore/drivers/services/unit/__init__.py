@@ -191,9 +191,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         with as_service_error(sid):
             reader = self._open(sid, config)
             units = reader.read()
-            _require_loaded(sid, reader.name, reader.named)
-            if reader.job:
-                _check_timer(reader)
+            _require_startable(reader)
             named = starters.check_commands(*_describe_start(reader.executing))
             started = starters.check_workloads(self._footprint(reader).list_own_workloads())
             return Starters.join([_check_systemd_starters(reader, units), named, started])
@@ -202,7 +200,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         """Yield the files, programs and users of the unit, of its parts, and of the units that only these start."""
         reader = self._open(sid, config)
         units = reader.read()
-        _require_loaded(sid, reader.name, reader.named)
+        _require_startable(reader)
         names = {name for unit in units for name in (unit.name, *_find_pulled_in(sid, [unit]))}
         for properties in systemctl.show(sid, sorted(names), _REQUIREMENT_PROPERTIES):
             yield from _list_unit_files(properties)
@@ -264,7 +262,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         with footprint.watch_start(*reader.properties, hands_over=outlives_processes(units[0]), requests=requests):
             systemctl.call(reader.sid, "start", "--no-block", "--", units[0].name)
             while any(map(is_changing, _select_started(units := reader.read()))) and now_s() < began_s + START_WAIT_S:
-                if reader.named["Delegate"] != "yes":  # a Quadlet calls systemd, but keeps its container in the unit
+                if reader.executing["Delegate"] != "yes":  # a Quadlet calls systemd, but its container is in the unit
                     footprint.observe(_join_pids(units))
                 pause(POLL_INTERVAL_S)
             waited_until_s = _find_end_of_wait_s(reader, units)
@@ -360,8 +358,11 @@ def _name_job(sid: str, config: Config) -> str:
     return job
 
 
-def _check_timer(reader: UnitReader) -> None:
-    """Raise :class:`NoSuchServiceError` unless the timer stays active, and can activate the configured job."""
+def _require_startable(reader: UnitReader) -> None:
+    """Raise :class:`NoSuchServiceError` unless the unit is loaded, and a timer can keep activating its job."""
+    _require_loaded(reader.sid, reader.name, reader.named)
+    if not reader.job:
+        return
     subject, job = f"{reader.sid}: {reader.name}", " ".join(split_names(reader.named, "Triggers"))
     if not is_service(job):
         raise NoSuchServiceError(f"{subject} activates {job}, whose end hacore cannot verify; name a service in Unit=")
