@@ -23,7 +23,7 @@ from hacore.api.redundancy import Redundancy, check_redundancy
 from hacore.api.store_access import read_unchecked
 from hacore.cli.api_calls import open_cluster, report
 from hacore.cli.completion import node_argument, service_argument
-from hacore.cli.options import cluster_file_argument, json_option
+from hacore.cli.options import cluster_file_argument, json_option, needs_extra
 from hacore.cli.output import format_columns, print_answer, print_json, progress_bar
 from hacore.documents.redaction import hide_document
 from hacore.documents.rules import parse_rules
@@ -322,6 +322,7 @@ def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, .
 )
 @json_option
 @click.pass_context
+@needs_extra("tls")
 def drill(ctx: click.Context, sid: str, *, move: bool, timeout_s: float, move_timeout_s: float, as_json: bool) -> None:
     """Check whether a running service would fail over, together with those that must stay with it.
 

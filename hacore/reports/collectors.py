@@ -13,6 +13,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from importlib.util import find_spec
 from math import inf
 from pathlib import Path
 from typing import Generic, TypeVar
@@ -409,6 +410,8 @@ class DrillCollector(Collector[dict[str, SealedInventory | str]]):
             if request not in self._requests:
                 raise ServiceError("the drill has ended")
 
+        if not find_spec("cryptography"):
+            return f"{duties.node} cannot encrypt its answer; install hacore[tls] there"
         if unknown := request.services - duties.resources.keys():
             return f"{duties.node} has no configuration of {min(unknown)}"
         services = {sid: duties.resources[sid] for sid in request.services}

@@ -4,25 +4,28 @@ The LRM runs this module as a process of ordinary priority, so neither large fil
 
 An inventory has digests of secrets, and errors that may quote them. Monitors, traces and snapshots of the store must
 get neither, and any key in the store would reach a snapshot. So the command and the node agree on a key that only their
-processes have, by Diffie-Hellman, and use it once. Nothing is authenticated, because a writer of the store can run any
-program as root anyway. Only the standard library is used, because the package cryptography is optional on a node.
+processes have, by X25519, and use it once. Neither side is authenticated, because a writer of the store can run any
+program as root anyway.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
-import secrets
 import signal
 import sys
 import zlib
+from base64 import urlsafe_b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from operator import xor
 from pathlib import Path
 
 import msgspec
+from cryptography.fernet import Fernet, InvalidToken
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hacore.documents.node_reports import SealedInventory
 from hacore.documents.schema import Resource
@@ -47,41 +50,31 @@ from hacore.reports.collectors import INSPECTION_VARIABLE, InspectionJob
 MAX_FILES = 1000
 """How many files of one part are compared. That limits the size of the answer in the store."""
 
-_PRIME = int(
-    "FFFFFFFFFFFFFFFFADF85458A2BB4A9AAFDC5620273D3CF1D8B9C583CE2D3695A9E13641146433FBCC939DCE249B3EF97D2FE363"
-    "630C75D8F681B202AEC4617AD3DF1ED5D5FD65612433F51F5F066ED0856365553DED1AF3B557135E7F57C935984F0C70E0E68B77"
-    "E2A689DAF3EFE8721DF158A136ADE73530ACCA4F483A797ABC0AB182B324FB61D108A94BB2C8E3FBB96ADAB760D7F4681D4F42A3"
-    "DE394DF4AE56EDE76372BB190B07A7C8EE0A6D709E02FCE1CDF7E2ECC03404CD28342F619172FE9CE98583FF8E4F1232EEF28183"
-    "C3FE3B1B4C6FAD733BB5FCBC2EC22005C58EF1837D1683B2C6F34A26C1B2EFFA886B423861285C97FFFFFFFFFFFFFFFF",
-    16,
-)
-"""Of the group ffdhe2048 of RFC 7919, whose generator is 2."""
-
 
 class OneTimeKey:
     """One side of a key agreement. A key may open many inventories, but each is sealed with a new one."""
 
     def __init__(self) -> None:
-        self._private = secrets.randbits(256)
-        self.public = f"{pow(2, self._private, _PRIME):x}"
+        self._private = X25519PrivateKey.generate()
+        self.public = self._private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw).hex()
 
     @classmethod
     def seal(cls, inventory: Inventory, reader: str) -> SealedInventory:
         """Encrypt an inventory for the owner of the public key ``reader``."""
         key = cls()
-        return SealedInventory(key.public, key._apply_stream(reader, zlib.compress(msgspec.json.encode(inventory))))
+        return SealedInventory(key.public, key._agree(reader).encrypt(zlib.compress(msgspec.json.encode(inventory))))
 
     def open(self, sealed: SealedInventory) -> Inventory:
         """Decrypt an inventory. Raises ValueError if it is damaged, or for another key."""
         try:
-            text = zlib.decompress(self._apply_stream(sealed.public_key, sealed.content))
+            text = zlib.decompress(self._agree(sealed.public_key).decrypt(sealed.content))
             return msgspec.json.decode(text, type=Inventory)
-        except (zlib.error, msgspec.DecodeError) as problem:
-            raise ValueError(str(problem)) from None
+        except (InvalidToken, zlib.error, msgspec.DecodeError) as problem:
+            raise ValueError(repr(problem)) from None
 
-    def _apply_stream(self, peer: str, data: bytes) -> bytes:
-        shared = pow(int(peer, 16), self._private, _PRIME)
-        return bytes(map(xor, data, hashlib.shake_256(f"{shared:x}".encode()).digest(len(data))))
+    def _agree(self, peer: str) -> Fernet:
+        shared = self._private.exchange(X25519PublicKey.from_public_bytes(bytes.fromhex(peer)))
+        return Fernet(urlsafe_b64encode(HKDF(SHA256(), len(shared), salt=None, info=b"hacore drill").derive(shared)))
 
 
 def take_inventory(host: LocalHost, services: Mapping[str, Resource], *, is_active: bool) -> Inventory:

@@ -82,7 +82,7 @@ def test_only_the_asking_process_can_read_an_answer() -> None:
     first, second = (OneTimeKey.seal(inventory, key.public) for _ in range(2))
     assert key.open(first) == key.open(second) == inventory
     assert first.content != second.content
-    with pytest.raises(ValueError, match="decompressing"):
+    with pytest.raises(ValueError, match="InvalidToken"):
         OneTimeKey().open(first)
 
 
