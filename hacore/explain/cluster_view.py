@@ -480,7 +480,7 @@ class ClusterView:
     @cached_property
     def shared_nodes(self) -> dict[str, str]:
         """By service: the others on its node from which it is kept apart if possible."""
-        return find_shared_nodes(self.snapshot) if self.rules.unwanted_neighbors else {}
+        return find_shared_nodes(self.snapshot)
 
     @cached_property
     def restart_blockers(self) -> dict[str, str]:

@@ -271,6 +271,8 @@ def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, 
 
 def find_shared_nodes(snapshot: Snapshot) -> dict[str, str]:
     """Return the running services that have an unwanted neighbor, and which. Raises DocumentError."""
+    if not compile_rules(rules_of(snapshot), members_of(snapshot)).unwanted_neighbors:
+        return {}
     view, shared = RoundState.from_snapshot("", snapshot, NodeObservations()), {}
     for sid in filter(view.placement.is_running, view.rules.affected_services):
         node = view.status.services[sid].node

@@ -175,6 +175,17 @@ def test_dependent_keeps_its_memory_even_on_an_overcommitted_node() -> None:
     chain.await_restart()
 
 
+@pytest.mark.parametrize("optional_members", [[], ["server"]])
+def test_crash_of_a_member_restarts_dependents_unless_it_is_optional(optional_members: list[str]) -> None:
+    cluster = CheckedCluster(APP, group := "group:db")
+    cluster.operator.configure(group, Resource("n2", optional_members=optional_members))
+    cluster.set_rules(app=StartOrder([APP], [group], restart=True))
+    cluster.sim.run(8)
+    cluster.sim.services.crash("n2", group, "unit:server")
+    assert cluster.sim.run(15, lambda: not cluster.operator.find_nodes(APP)) != bool(optional_members)
+    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
+
+
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
     chain = Chain()

@@ -173,6 +173,28 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     cluster.run_ok("remove", "group:g", "--stop")
 
 
+@pytest.mark.slow
+def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessCluster, tmp_path: Path) -> None:
+    log, wait = tmp_path / "log", ("--wait", str(MAX_WAIT_S / 2))
+
+    def await_starts(count: int) -> None:
+        cluster.wait_for("the dependent's start", lambda: log.read_text().count("+client") == count)
+
+    cluster.run_ok("rules", "add", "needs", "proc:client", "--requires", "proc:server")
+    for name, node in {"server": "node1", "client": "node2"}.items():
+        command = f"trap 'echo -{name} >> {log}; exit' TERM; echo $$ > {tmp_path / name}; echo +{name} >> {log}"
+        cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", *wait)
+    await_starts(1)
+    cluster.run_ok("restart", "proc:server", *wait)
+    await_starts(2)
+    assert log.read_text().split()[2:] == ["-client", "-server", "+server", "+client"]
+    os.kill(int((tmp_path / "server").read_text()), signal.SIGKILL)
+    await_starts(3)
+    cluster.wait_for("the reason", lambda: "restarts with proc:server" in cluster.run_hacore("history").stdout)
+    for sid in ("proc:client", "proc:server"):
+        cluster.run_ok("remove", sid, "--stop")
+
+
 def shows_pending_restart(cluster: ProcessCluster) -> bool:
     text = cluster.run_hacore("status").stdout
     return "wait for a restart" in text or "restart requested" in text

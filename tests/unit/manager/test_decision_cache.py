@@ -6,9 +6,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from hacore.documents.schema import STATUS, DocumentError, ServiceRecord, Status, status_of
+from hacore.documents.rules import StartOrder
+from hacore.documents.schema import RULES, STATUS, DocumentError, ServiceRecord, Status, dump, status_of
 from hacore.manager import round_state, services
 from hacore.manager.decision_cache import DecisionCache
+from hacore.manager.dry_run import with_documents
 from hacore.manager.round_state import RoundState
 from hacore.protocol.requests import Document, Snapshot
 from tests.unit.manager.cluster_state import MASTER_NODE, WEB, ClusterState, apply_decision, decide
@@ -61,6 +63,19 @@ def test_unchanged_service_is_skipped() -> None:
     decide(MASTER_NODE, cluster.snapshot(), cluster.observations, cache=cache)
     with patch.object(services, "step", side_effect=AssertionError):
         decide(MASTER_NODE, cluster.snapshot(), cluster.observations, cache=cache)
+
+
+def test_stop_of_a_dependent_costs_no_step_of_other_services() -> None:
+    cache, cluster = DecisionCache(), running_cluster()
+    cluster.add_service("proc:app", ServiceRecord("started", "n1", "2", running=True))
+    cluster.add_service("proc:db", ServiceRecord("started", "n2", "3", running=True))
+    rules = {"needs": StartOrder(["proc:app"], ["proc:db"], restart=True)}
+    before = with_documents(cluster.snapshot(), {RULES: dump(rules)})
+    decide(MASTER_NODE, before, cluster.observations, cache=cache)
+    crashed = with_documents(before, {"lrm/n2": {"mode": "active", "results": {"3": "down"}}})
+    with patch.object(services, "step", wraps=services.step) as step:
+        decide(MASTER_NODE, crashed, cluster.observations, cache=cache)
+    assert {call.args[1] for call in step.call_args_list} == {"proc:app", "proc:db"}
 
 
 def test_skipping_a_service_whose_node_is_lost_is_detected() -> None:
