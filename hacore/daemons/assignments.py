@@ -413,7 +413,7 @@ class StatusChanges:
         self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
 
     def record_start(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
-        """Keep that a required service was started, or a member of it that is not optional was restarted."""
+        """Keep that a required service was started, or that a member of it has failed which is not optional."""
         if outcome.sid not in duties.required_by:
             return
         if outcome.started or outcome.failed_member or outcome.is_resumed:

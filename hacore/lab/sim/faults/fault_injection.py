@@ -135,7 +135,7 @@ class FaultRun:
         self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
         self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
         self.checks_operation = options.keys() <= {"nodes", "timing"}
-        """Whether Truth, Availability and Calm are checked. Variants of the protocol need only be safe and converge."""
+        """Whether the OperationChecker is used. Variants of the protocol need only be safe and converge."""
 
     def run(self, *, converge: bool = True) -> Simulator:
         """Run to the end. Raises ViolationError, or ConvergenceError if ``converge``."""
