@@ -37,6 +37,7 @@ CLONE_OPTIONS = (
     *("clone-max", "clone-node-max", "master-node-max", "promoted-node-max", "notify", "interleave", "ordered"),
 )
 """They control the instances on other nodes, which hacore leaves to systemd."""
+FOREIGN_PARAMETERS = re.compile("target.role|is.managed|allow.migrate|resource.stickiness|trace_(ra|dir|file)")
 DIFFERENT_OPTIONS = {
     "failure-timeout": ("0 0s", "crashes expire after timing.crash_window_s, failed starts after failback_delay_s"),
     "allow-migrate": ("false", "a move stops the resource first; for live migration, use the type libvirt"),
@@ -194,7 +195,7 @@ class CibResources:
             raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
         else:
             primitive.kind = "ocf"
-            primitive.config = {"agent": f"{provider}:{agent}", "parameters": primitive.parameters.read_all()}
+            primitive.config = {"agent": f"{provider}:{agent}", "parameters": _read_parameters(primitive)}
 
     def _read_operations(self, primitive: Primitive, own: list[CibElement]) -> None:
         properties = self._cib.properties
@@ -299,6 +300,12 @@ def _refuse_out_of_scope(primitive: Primitive, standard: str) -> None:
         raise UntranslatableError("sites", "several sites are out of scope", "switch between sites by hand")
 
 
+def _read_parameters(primitive: Primitive) -> dict[str, str]:
+    """Read an agent's parameters. Pacemaker's own stay unread, because no agent declares them."""
+    parameters = primitive.parameters
+    return {name: parameters.get(name) for name in parameters.pairs if not FOREIGN_PARAMETERS.fullmatch(name)}
+
+
 def _read_drbd(primitive: Primitive) -> None:
     meta = primitive.meta
     if primitive.agent != "drbd":
@@ -313,6 +320,8 @@ def _read_drbd(primitive: Primitive) -> None:
     primitive.kind, primitive.name = "drbd", primitive.parameters.get("drbd_resource")
     if "." in primitive.name or primitive.name == "members":
         raise UntranslatableError("drbd", "a group cannot have a member with its name", "rename the DRBD resource")
+    if primitive.parameters.get("drbdconf", "/etc/drbd.conf") != "/etc/drbd.conf":
+        raise UntranslatableError("drbd", "hacore reads only /etc/drbd.conf", "define the resource in /etc/drbd.d")
     primitive.is_disabled |= meta.parse("target-role", parse_role, "") == "unpromoted"
     for name in (*CLONE_OPTIONS, "globally-unique"):
         meta.get(name)

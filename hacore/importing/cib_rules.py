@@ -34,7 +34,7 @@ DIFFERENCES = {
     Bond.PREFERABLY_APART: ("apart-score", "staying apart counts more than any preferred node, whatever the score"),
     Bond.PREFERABLY_AFTER: ("optional-order", "while {1} is down, each start of {0} is delayed by timeout_s, 300 s"),
 }
-"""Codes and texts, in which {0} is the dependent resource, and {1} the other."""
+"""Codes and texts, in which {0} is the dependent service, and {1} the other."""
 
 
 class _Proposal(NamedTuple):
@@ -105,7 +105,8 @@ class CibRules:
             if bond in DIFFERENCES:
                 code, text = DIFFERENCES[bond]
                 affected = list_ids(services.companions[dependent] | services.companions[primary])
-                self._result.differ(element.origin, entry, code, text.format(dependent.id, primary.id), affected)
+                causes = list_ids(services.service_of[primary].members)
+                self._result.differ(element.origin, entry, code, text.format(later, first), affected, causes=causes)
 
     def _check_within_group(self, relation: CibRelation) -> None:
         element, dependent, bond, primary = relation
@@ -144,7 +145,7 @@ class CibRules:
             self._result.accept(each.element.origin, owners[0].entry)
             if -INFINITY < each.score < 0:
                 text = (
-                    "a node with a negative sum of scores is forbidden, even if stickiness or colocation outweighs it"
+                    "a negative sum of scores forbids the node for good, unless the resource runs there now"
                 )
                 self._result.differ(each.element.origin, owners[0].entry, "negative-score", text, list_ids(parts))
         if not allowed:
@@ -159,7 +160,8 @@ class CibRules:
             table: dict[str, JSON] = {"type": "node-avoidance", "resources": sids, "nodes": banned, "strict": True}
             self._propose(f"{name}-bans", _Proposal(table, [each.element for each in found if each.score < 0], parts))
         totals = {node: services.sum_scores(parts, node) for node in nodes if node in allowed}
-        if preferred := {node: total for node, total in totals.items() if total > max(0, min(totals.values()))}:
+        lowest = min(totals.values())
+        if preferred := {node: total - min(0, lowest) for node, total in totals.items() if total > lowest}:
             table = {"type": "node-affinity", "resources": sids, "nodes": preferred}
             self._propose(f"{name}-nodes", _Proposal(table, [each.element for each in found if each.score > 0], []))
             self._set_failback(parts, owners, sorted(set(totals.values())))

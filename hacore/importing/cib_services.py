@@ -21,6 +21,12 @@ from hacore.protocol.requests import JSON
 
 Edge: TypeAlias = tuple[Primitive, Primitive]
 
+DEPENDENCY_TEXTS = {
+    "restarts-with": "hacore also restarts {} after a crash of {}",
+    "fails-with": "hacore also keeps {} down while any of {} cannot start; list minor members in optional_members",
+    "runs-without": "hacore runs {} also while any of {} is down, and tries other nodes alone after a failed start",
+}
+
 
 def list_ids(primitives: Iterable[Primitive]) -> list[str]:
     return sorted(primitive.id for primitive in primitives)
@@ -59,8 +65,9 @@ class CibServices:
         self.allowed = self._find_allowed_nodes()
         """By part: the nodes on which Pacemaker may run it."""
         self._needs = self._reach(self._list_edges(Bond.WITH, Bond.REQUIRES))
+        self._awaited = self._reach(self._list_edges(*NEEDS))
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}
-        self.stopped = {each for each in self.parts if self._needs[each] & self._off}
+        self.stopped = {each for each in self.parts if self._awaited[each] & self._off}
         self._optional: set[Primitive] = set()
         self.services: list[ImportedService] = []
         self._names = {each.name for each in self.parts}
@@ -94,7 +101,9 @@ class CibServices:
             return -INFINITY not in scores if scores else not self._constraints.is_opt_in
 
         def is_positive(primitive: Primitive, node: str) -> bool:
-            return self.sum_scores(self.companions[primitive], node) >= 0
+            is_there = node in map(self._cib.nodes.get, self._running[primitive])  # stickiness keeps it there
+            sums = self.sum_scores([primitive], node), self.sum_scores(self.companions[primitive], node)
+            return is_there or max(sums) >= 0
 
         primaries, nodes = self._reach(self._list_edges(Bond.WITH)), self._cib.result.nodes
         own = {
@@ -186,16 +195,18 @@ class CibServices:
         elif nodes:
             table["node"] = self._cib.nodes[nodes.pop()]
         stopped = [member for member in members if member in self.stopped]
-        if stopped == members:
+        if members[0] in stopped:
             table["state"] = "stopped"
         elif stopped:
             table["stopped_members"] = [member.name for member in stopped]
         for member in stopped:
-            if not self.allowed[member]:
+            if self._running[member] and not self._needs[member] & self._off:
+                self._constraints.hold([member], f"{member.id} runs, but could not start again")
+            elif not self.allowed[member]:
                 text = "no node is allowed for it, so it is stopped; if you start it, its bans do not apply"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
             elif not member.is_disabled:
-                text = f"it is stopped because of {join_ids(self._needs[member] & self._off)}, and needs its own start"
+                text = f"it is stopped because of {join_ids(self._awaited[member] & self._off)}; start it separately"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
 
     def _set_options(self, service: ImportedService) -> None:
@@ -228,7 +239,8 @@ class CibServices:
             if member in required and not member.is_critical and len(self.companions[member]) > 1:
                 texts["option"] = "critical is left out: its failures move the resources on its node"
             for code, text in texts.items():
-                result.differ(member.element.origin, service.entry, code, text, [member.id])
+                affected = list_ids(self.companions[member])
+                result.differ(member.element.origin, service.entry, code, text, affected, causes=[member.id])
 
     def ignore_held(self) -> None:
         """Set each service to ``ignored`` that needs something which is refused, held or not managed."""
@@ -274,18 +286,21 @@ class CibServices:
         restarts = self._reach([*chains, *widen(Bond.REQUIRES)])
         stops = self._reach([*chains, *ends.values(), *widen(Bond.REQUIRES)])
         waits = self._reach([*chains, *ends.values(), *widen(*ORDERS)])
-        restarted, awaited = self._reach(self._list_edges(Bond.REQUIRES)), self._reach(self._list_edges(*NEEDS))
-        for part in self.parts:
-            self._state(part, "restarts-with", restarts[part] - restarted[part], "it also restarts after a crash of {}")
-            text = "it is also down while one of these cannot start: {}; optional_members exempts a minor one"
-            self._state(part, "fails-with", (stops[part] - self._needs[part]) | (waits[part] - awaited[part]), text)
-            text = "it runs on while one of these is down, and may try other nodes without them: {}"
-            self._state(part, "runs-without", (self._needs[part] - stops[part]) | (awaited[part] - waits[part]), text)
+        restarted, awaited = self._reach(self._list_edges(Bond.REQUIRES)), self._awaited
+        for service in self.services:
+            more, fewer = {}, {}
+            for part in service.members:
+                self._state(service, "restarts-with", {part: restarts[part] - restarted[part]})
+                more[part] = (stops[part] - self._needs[part]) | (waits[part] - awaited[part])
+                fewer[part] = (self._needs[part] - stops[part]) | (awaited[part] - waits[part])
+            self._state(service, "fails-with", more)
+            self._state(service, "runs-without", fewer)
 
-    def _state(self, part: Primitive, code: str, found: Collection[Primitive], template: str) -> None:
-        if causes := [each for each in found if each.is_part]:
-            entry, text = self.service_of[part].entry, template.format(join_ids(causes))
-            self._cib.result.differ(part.element.origin, entry, code, text, [part.id], causes=list_ids(causes))
+    def _state(self, service: ImportedService, code: str, causes_by_part: Mapping[Primitive, set[Primitive]]) -> None:
+        causes = {cause for found in causes_by_part.values() for cause in found if cause.is_part}
+        if parts := [part for part, found in causes_by_part.items() if found & causes]:
+            origin, text = parts[0].element.origin, DEPENDENCY_TEXTS[code].format(join_ids(parts), join_ids(causes))
+            self._cib.result.differ(origin, service.entry, code, text, list_ids(parts), causes=list_ids(causes))
 
 
 def _clean_name(name: str) -> str:

@@ -30,14 +30,17 @@ GENERAL_DIFFERENCES = (
 INTERNAL_PROPERTIES = (
     *("dc-version", "cluster-infrastructure", "cluster-name", "last-lrm-refresh", "have-watchdog"),
     *("expected-quorum-votes", "cluster-recheck-interval", "cluster-ipc-limit"),
-    *("pe-error-series-max", "pe-warn-series-max", "pe-input-series-max"),
+    *("pe-error-series-max", "pe-warn-series-max", "pe-input-series-max", "stop-orphan-actions"),
+    *("election-timeout", "crmd-integration-timeout", "crmd-finalization-timeout", "enable-acl"),
 )
 DIFFERENT_PROPERTIES = {
     "(stonith|fencing)-enabled": ("true", "fencing cannot be switched off: a lost node is reset by its watchdog"),
     "(stonith|fencing)-action": ("off poweroff", "a node that a device has fenced stays off"),
-    "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay": ("", "hacore has its own; see `hacore timing`"),
+    "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": ("", "hacore has its own; see `hacore timing`"),
     "no-quorum-policy": ("suicide fence", "a node that is cut off from the majority is reset by its watchdog"),
     "startup-fencing|concurrent-fencing": ("true", "every lost node that has services is fenced at once"),
+    "(batch|migration|node-action)-limit": ("", "the setting max_workers limits the operations of each node"),
+    "stop-orphan-resources": ("", "`hacore remove` has the options --stop and --leave-running"),
     "priority-fencing-delay": ("0", "in a pair, the first node by name wins, whatever it runs"),
     "maintenance-mode": ("false", "hacore manages the services as soon as you apply this file"),
     "symmetric-cluster": ("true", "the rules forbid only today's nodes, so extend them before you add a node"),
@@ -75,7 +78,8 @@ def translate_cib(path: Path, content: bytes) -> Translation:
         for element in section.children:
             cib.refuse(element, section.tag, *FOREIGN_SECTIONS[section.tag])
     for section in cib.configuration.find("rsc_defaults", "op_defaults"):
-        result.accept(section.origin, text="each resource inherits them")
+        section.is_judged = not services.parts
+        result.accept(section.origin, text="each service inherits them")
     cib.refuse_unread()
     return result
 

@@ -186,7 +186,7 @@ def _render_comment(text: str) -> list[str]:
 
 def _render_keys(table: Mapping[str, JSON], *place: str) -> Iterator[str]:
     """Yield one line with a dotted key per value, so that an entry stays one block. Empty tables are left out."""
-    for key, value in table.items():
+    for key, value in sorted(table.items(), key=lambda item: isinstance(item[1], dict)):
         if isinstance(value, dict):
             yield from _render_keys(value, *place, key)
         else:

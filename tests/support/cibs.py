@@ -95,7 +95,7 @@ def make_cib(
     """Return a CIB with the nodes n1, n2 and so on."""
     members = "".join(xml("node", id=number, uname=f"n{number}") for number in range(1, nodes + 1))
     return number_ids(
-        '<cib crm_feature_set="3.16.2" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0" '
+        '<cib crm_feature_set="3.0.14" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0" '
         f'have-quorum="1">\n<configuration><crm_config>{meta("cluster_property_set", **properties)}</crm_config>'
         f"<nodes>{members}</nodes><resources>{resources}</resources><constraints>{constraints}</constraints>"
         f"{sections}</configuration><status>{status}</status></cib>"

@@ -1,0 +1,244 @@
+"""Compares Pacemaker's scheduler with hacore's daemons, which run the imported file in the simulator.
+
+Pacemaker boots the cluster, and its CIB is imported with the status. Then both get the same fault. This file does not
+interpret constraints: if hacore chooses other nodes, Pacemaker is asked whether these are allowed, and equally good.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Literal, NamedTuple
+from xml.etree import ElementTree
+
+import pytest
+
+from hacore.api.cluster_file import read_cluster_file
+from hacore.api.configuration import Configuration, place
+from hacore.documents.rules import close_transitively
+from hacore.documents.schema import MEMBERS, Settings
+from hacore.importing.translation import Remark, Translation
+from hacore.lab.sim import cluster_state, simulated_host
+from hacore.lab.sim.simulator import Simulator
+from hacore.protocol.durations import Timing
+from hacore.protocol.requests import Document, Snapshot
+from tests.support.cibs import location, number_ids, translate
+from tests.support.needs import SEARCH_PATH
+
+SETTLE_S, FAILOVER_S, RETRIES_S = 3, 13, 12
+"""Simulated time: without a start, after which the cluster is idle; for a failover; for starts on all nodes."""
+
+
+class Fault(NamedTuple):
+    kind: Literal["none", "node", "return", "crash", "broken"]
+    """``return``: the node fails and returns. ``broken``: the resource crashes, and starts nowhere."""
+    target: str = ""
+
+
+@dataclass
+class Outcome:
+    nodes: dict[str, str]
+    """By running resource."""
+    started: list[str]
+    earlier: dict[str, set[str]] = field(default_factory=dict)
+    """By resource: the starts for which its start waits in Pacemaker's transition graph."""
+    cib: str = ""
+
+
+Kind = Literal["down", "runs", "restarted", "not restarted", "early", "forbidden node", "worse node"]
+CAUSES: dict[Kind, tuple[Kind, ...]] = {
+    "down": ("down",),
+    "runs": ("runs",),
+    "restarted": ("restarted", "worse node"),
+    "not restarted": ("worse node",),
+}
+"""By deviation: those of an earlier resource in the start order from which it follows."""
+
+
+class Deviation(NamedTuple):
+    kind: Kind
+    """What happens to the resource only under hacore."""
+    resource: str
+
+
+@lru_cache
+def run_pacemaker(cib: str, *arguments: str) -> Outcome:
+    """Run transitions until nothing is started any more."""
+    with TemporaryDirectory() as directory:
+        source, result, graph = (Path(directory, name) for name in ("in.xml", "out.xml", "graph.xml"))
+        source.write_text(cib)
+        command = ["crm_simulate", "-S", "--output-as=xml", f"-x{source}", f"-O{result}", f"-G{graph}", *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PATH": SEARCH_PATH})
+        assert done.returncode == 0, done.stdout + done.stderr
+        earlier, changed = read_start_order(ElementTree.parse(graph).getroot()), result.read_text()
+    resources = ElementTree.fromstring(done.stdout).iterfind("revised_cluster_status//resource")
+    nodes = {resource.attrib["id"]: node.attrib["name"] for resource in resources for node in resource.iterfind("node")}
+    return Outcome(nodes, list(earlier), earlier, changed)
+
+
+def read_start_order(graph: ElementTree.Element) -> dict[str, set[str]]:
+    inputs, starts = {}, {}
+    for synapse in graph:
+        [action] = synapse.findall("action_set/*")
+        inputs[action.attrib["id"]] = {trigger.attrib["id"] for trigger in synapse.iterfind("inputs/trigger/*")}
+        if action.tag == "rsc_op" and action.get("operation") == "start":
+            starts[action.attrib["id"]] = action.attrib["operation_key"].removesuffix("_start_0")
+    close_transitively(inputs)
+    return {name: {starts[other] for other in inputs[id_] if other in starts} for id_, name in starts.items()}
+
+
+def add_constraints(cib: str, constraints: list[str]) -> str:
+    opened = cib.replace("<constraints/>", "<constraints></constraints>")
+    return opened.replace("</constraints>", number_ids("".join(constraints), f"added{len(cib)}-") + "</constraints>")
+
+
+class ImportedCluster:
+    """The real daemons on simulated nodes, with the services and rules of a cluster file."""
+
+    def __init__(self, result: Translation, patch: pytest.MonkeyPatch) -> None:
+        with TemporaryDirectory() as directory:
+            Path(directory, "file").write_text(result.render())
+            file = read_cluster_file(Path(directory, "file"))
+        empty = Snapshot({MEMBERS: Document(file.nodes, 1)}, 1)
+        configuration = place(empty, Configuration(Settings(**file.settings), file.services, file.rules))
+        self.parts = {sid: tuple(service.part_ids() or [sid]) for sid, service in file.services.items()}
+        for module in (cluster_state, simulated_host):  # the simulator's own groups all have the same members
+            patch.setattr(module, "list_parts", self.parts.__getitem__)
+        self.sim = Simulator(1, nodes=file.nodes, timing=Timing(failback_delay_s=2))
+        self.started: list[str] = []
+        self.broken, self._start = "", self.sim.services.start
+        patch.setattr(self.sim.services, "start", self._record_start)
+        self.sim.start_cluster({})
+        for key, value in configuration.to_documents().items():
+            self.sim.write(key, value)
+        self._settle(SETTLE_S)
+
+    def _record_start(self, node: str, sid: str, part: str) -> None:
+        if part != self.broken:
+            self._start(node, sid, part)
+            self.started.append(part.partition(":")[2])
+
+    def _settle(self, duration_s: float) -> None:
+        self.sim.run(duration_s)
+        for _ in range(10):
+            count = len(self.started)
+            self.sim.run(SETTLE_S)
+            if len(self.started) == count:
+                return
+        pytest.fail(f"services keep starting: {self.started}")
+
+    def _list_running(self) -> Iterator[tuple[str, str, str]]:
+        for node in self.sim.nodes:
+            yield from ((node, sid, part) for sid in self.parts for part in self.sim.services.running_parts(node, sid))
+
+    def inject(self, fault: Fault) -> Outcome:
+        if fault.kind != "none":
+            self.started.clear()
+        if fault.kind in {"node", "return"}:
+            self.sim.power_off(fault.target, "power")
+            self._settle(FAILOVER_S)
+        if fault.kind == "return":
+            self.started.clear()
+            self.sim.boot(fault.target)
+            self._settle(2 * SETTLE_S)
+        for node, sid, part in list(self._list_running()):
+            if part == f"ocf:{fault.target}":
+                self.sim.services.crash(node, sid, part)
+                self.sim.notify_exit(self.sim.nodes[node], sid)
+        if fault.kind == "crash":
+            self._settle(SETTLE_S)
+        if fault.kind == "broken":
+            self.broken = f"ocf:{fault.target}"
+            self.sim.run(RETRIES_S)
+        return Outcome({part.partition(":")[2]: node for node, _, part in self._list_running()}, self.started)
+
+
+class Comparison:
+    """One CIB under both managers."""
+
+    def __init__(self, cib: str) -> None:
+        self.nodes = [node.attrib["uname"] for node in ElementTree.fromstring(cib).iter("node")]
+        self._cib, self._boot = cib, [f"--node-up={node}" for node in self.nodes]
+        self.booted = run_pacemaker(cib, *self._boot)
+        self.result = translate(self.booted.cib)
+
+    def list_faults(self) -> list[Fault]:
+        used = sorted(set(self.booted.nodes.values()))
+        faults = [Fault("none"), *(Fault("node", node) for node in self.nodes), *(Fault("return", it) for it in used)]
+        return faults + [fault for it in self.booted.nodes for fault in (Fault("crash", it), Fault("broken", it))]
+
+    def run_hacore(self, fault: Fault) -> Outcome:
+        with pytest.MonkeyPatch.context() as patch:
+            return ImportedCluster(self.result, patch).inject(fault)
+
+    def ask_pacemaker(self, fault: Fault, *constraints: str) -> Outcome:
+        """Return the outcome of the fault, with further constraints."""
+        if fault.kind == "none":
+            return run_pacemaker(add_constraints(self._cib, [*constraints]), *self._boot)
+        cib = add_constraints(self.booted.cib, [*constraints])
+        if fault.kind in {"crash", "broken"}:
+            code = 7 if fault.kind == "crash" else 6  # "not running", and "not configured", which is fatal everywhere
+            return run_pacemaker(cib, f"-i{fault.target}_monitor_10000@{self.booted.nodes[fault.target]}={code}")
+        lost = run_pacemaker(cib, f"--node-down={fault.target}")
+        return lost if fault.kind == "node" else run_pacemaker(lost.cib, f"--node-up={fault.target}")
+
+    def find_deviations(self, fault: Fault) -> set[Deviation]:
+        ours, theirs = self.run_hacore(fault), self.ask_pacemaker(fault)
+        found = set()
+        if ours.nodes != theirs.nodes and fault.kind != "broken":
+            bans = [location(name, node) for name, used in ours.nodes.items() for node in self.nodes if node != used]
+            allowed = self.ask_pacemaker(fault, *bans).nodes
+            found |= {Deviation("forbidden node", it) for it in ours.nodes if it in theirs.nodes and it not in allowed}
+            # All scores are multiples of 50, so these only break ties.
+            nudged = self.ask_pacemaker(fault, *(location(name, node, 1) for name, node in ours.nodes.items()))
+            if nudged.nodes.keys() == theirs.nodes.keys():
+                theirs = nudged
+            found |= {
+                Deviation("worse node", it) for it, node in ours.nodes.items() if theirs.nodes.get(it, node) != node
+            }
+        found |= {Deviation("down", name) for name in theirs.nodes.keys() - ours.nodes.keys()}
+        found |= {Deviation("runs", name) for name in ours.nodes.keys() - theirs.nodes.keys()}
+        if fault.kind != "broken":
+            alike = {name for name, _ in ours.nodes.items() & theirs.nodes.items()}
+            found |= {Deviation("restarted", name) for name in alike & {*ours.started} - {*theirs.started}}
+            found |= {Deviation("not restarted", name) for name in alike & {*theirs.started} - {*ours.started}}
+            first = {name: ours.started.index(name) for name in alike.intersection(ours.started)}
+            for name in first.keys() & theirs.earlier.keys():
+                found |= {Deviation("early", name) for it in theirs.earlier[name] if first.get(it, -1) > first[name]}
+        return found
+
+    def explain(self, fault: Fault) -> dict[Deviation, set[str]]:
+        """Return each deviation with the codes of the stated differences that predict it."""
+        codes = {}
+        for deviation in self.find_deviations(fault):
+            remarks = [remark for remark in self.result.remarks if deviation.resource in remark.services]
+            codes[deviation] = {remark.code for remark in remarks if self._predicts(remark, deviation, fault)}
+        for deviation in codes:
+            needed = self.booted.earlier.get(deviation.resource, ())
+            causes = [Deviation(kind, name) for name in needed for kind in CAUSES.get(deviation.kind, ())]
+            codes[deviation] = codes[deviation] or {code for cause in causes for code in codes.get(cause, ())}
+        return codes
+
+    def _predicts(self, remark: Remark, deviation: Deviation, fault: Fault) -> bool:
+        theirs, causes = self.ask_pacemaker(fault), set(remark.causes)
+        is_cause_down = not causes <= theirs.nodes.keys()
+        uses_banned_node = theirs.nodes.get(deviation.resource) in causes
+        predictions = {
+            "fails-with": {"down": is_cause_down},
+            "optional-order": {"down": is_cause_down},
+            "runs-without": {"runs": is_cause_down},
+            "restarts-with": {"restarted": not causes.isdisjoint(theirs.started)},
+            "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
+            "failback": {"worse node": fault.kind == "return"},
+            "crash-limit": {"worse node": fault.kind == "crash" and fault.target in causes},
+            "apart": {"down": True, "runs": True, "worse node": True},
+            "apart-score": {"worse node": True},
+            "negative-score": {"down": True, "runs": True, "worse node": True},
+            "ignored": {"down": True},
+        }
+        return predictions.get(remark.code, {}).get(deviation.kind, False)

@@ -1,0 +1,136 @@
+"""Configurations whose obvious translation is wrong, each with Pacemaker's real outcome and hacore's deviations."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import pytest
+
+from tests.support.cibs import (
+    clone,
+    colocation,
+    dummy,
+    group,
+    location,
+    location_rule,
+    make_cib,
+    order,
+    primitive,
+    resource_set,
+    xml,
+)
+from tests.support.needs import needs
+from tests.system.importing.oracle import Comparison, Fault
+
+pytestmark = needs("crm_simulate")
+
+
+class Trap(NamedTuple):
+    resources: str
+    constraints: str
+    fault: Fault
+    outcome: str
+    """Under Pacemaker: each running resource, with its node if that matters."""
+    deviations: str = ""
+    """Each with the stated difference that predicts it."""
+
+
+def compare(resources: str, constraints: str, **properties: str) -> Comparison:
+    return Comparison(make_cib(resources, constraints, "", 2, "", stonith_enabled="false", **properties))
+
+
+def ban(name: str) -> str:
+    return location(name, "n1") + location(name, "n2")
+
+
+def colocate_sets(*sets: str, score: str = "INFINITY") -> str:
+    return xml("rsc_colocation", *sets, score=score)
+
+
+A, B, C = map(dummy, "ABC")
+STICKY = [dummy(name, resource_stickiness=100) for name in "ABC"]
+DISABLED_B = dummy("B", target_role="Stopped")
+SPLIT = location("A", "n2", 50) + location("B", "n1", 100)
+A_WITH_B = colocation("A", "B")
+NONE, LOSS, RETURN = Fault("none"), Fault("node", "n1"), Fault("return", "n1")
+
+TRAPS = {
+    "colocation stops the dependent": Trap(A + DISABLED_B, A_WITH_B, NONE, ""),
+    "colocation does not stop the primary": Trap(A + B, A_WITH_B + ban("A"), NONE, "B"),
+    "colocation with a broken primary": Trap(A + B, A_WITH_B, Fault("broken", "B"), "", "A runs: runs-without"),
+    "colocation restarts nothing": Trap(A + B, A_WITH_B, Fault("crash", "B"), "A B"),
+    "order is mandatory": Trap(A + B, order("B", "A"), Fault("broken", "B"), ""),
+    "order restarts across nodes": Trap(A + B, order("B", "A") + SPLIT, Fault("crash", "B"), "A@n2 B@n1"),
+    "one set depends forwards": Trap(A + B, colocate_sets(resource_set("A", "B")) + ban("B"), NONE, "A"),
+    "two sets depend backwards": Trap(A + B, colocate_sets(*map(resource_set, "AB")) + ban("A"), NONE, "B"),
+    "unordered set binds nothing": Trap(
+        A + B, colocate_sets(resource_set("A", "B", sequential="false")) + SPLIT, NONE, "A@n2 B@n1"
+    ),
+    "no score binds nothing": Trap(A + B, colocation("A", "B", None) + SPLIT, NONE, "A@n2 B@n1"),
+    "1000000 is mandatory": Trap(A + B, colocation("A", "B", 1000000) + ban("B"), NONE, ""),
+    "999999 is a preference": Trap(A + B, colocation("A", "B", 999999) + ban("B"), NONE, "A"),
+    "INFINITY fails over": Trap(A, location("A", "n1", "INFINITY"), LOSS, "A@n2"),
+    "stickiness outweighs a score": Trap(STICKY[0], location("A", "n1", 50), RETURN, "A@n2"),
+    "a score outweighs stickiness": Trap(STICKY[0], location("A", "n1", 250), RETURN, "A@n1"),
+    "stickiness adds up": Trap(group("G", *STICKY), location("G", "n1", 250), RETURN, "A@n2 B C"),
+    "a member places its group": Trap(group("G", A, B), location("B", "n1", 50), RETURN, "A@n1 B@n1"),
+    "a member's ban": Trap(group("G", A, B), location("B", "n2"), LOSS, "A@n2", "A down: fails-with shared-ban"),
+    "scores hold with colocation": Trap(A + B, A_WITH_B + SPLIT, RETURN, "A@n1 B@n1"),
+    "a negative score forbids": Trap(A, location("A", "n2", -50), LOSS, ""),
+    "negative scores spare the primary": Trap(A + B, A_WITH_B + ban("A").replace("INFINITY", "50"), NONE, "B"),
+    "order after a disabled member": Trap(group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A"),
+    "apart stops the survivor": Trap(
+        A + B, colocation("A", "B", "-INFINITY") + SPLIT, LOSS, "B@n2", "A runs: apart; B down: apart"
+    ),
+    "apart if possible": Trap(A + B, colocation("A", "B", -5000), LOSS, "A@n2 B@n2"),
+    "more apart than nodes": Trap(A + B + C, colocate_sets(resource_set(*"ABC"), score="-INFINITY"), NONE, "A B"),
+    "disabled middle member": Trap(group("G", A, DISABLED_B, C), "", LOSS, "A@n2"),
+    "banned last member": Trap(group("G", A, B), ban("B"), LOSS, "A@n2"),
+    "broken last member": Trap(group("G", A, B), "", Fault("broken", "B"), "A", "A down: fails-with"),
+    "broken minor member": Trap(group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1"),
+    "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
+    "ids are kept": Trap(dummy("Web_Site.1"), "", NONE, "Web_Site.1"),
+}
+
+
+@pytest.mark.parametrize("name", TRAPS)
+def test_trap(name: str) -> None:
+    trap = TRAPS[name]
+    comparison = compare(trap.resources, trap.constraints)
+    nodes = comparison.ask_pacemaker(trap.fault).nodes
+    outcome = [f"{it}@{node}" if f"{it}@" in trap.outcome else it for it, node in sorted(nodes.items())]
+    assert outcome == trap.outcome.split()
+    explained = comparison.explain(trap.fault).items()
+    deviations = sorted(f"{it.resource} {it.kind}: {' '.join(sorted(codes))}" for it, codes in explained)
+    assert "; ".join(deviations) == trap.deviations
+
+
+def test_opt_in_cluster_runs_resources_only_where_they_have_a_score() -> None:
+    comparison = compare(A + B, location("A", "n1", 0), symmetric_cluster="false")
+    assert comparison.booted.nodes == comparison.run_hacore(NONE).nodes == {"A": "n1"}
+    assert comparison.ask_pacemaker(LOSS).nodes == comparison.run_hacore(LOSS).nodes == {}
+
+
+def test_ping_that_fails_everywhere_is_a_stated_difference() -> None:
+    ping = clone("pings", primitive("ping", "ocf:pacemaker:ping", host_list="192.0.2.1"))
+    comparison = compare(A + ping, location_rule("A", "-INFINITY", attribute="pingd", operation="not_defined"))
+    assert "A" not in comparison.booted.nodes
+    check = {"command": "ping -c 1 -W 2 -- 192.0.2.1"}
+    assert comparison.result.rules == {"ping": {"type": "node-check", "resources": ["ocf:A"], "check": check}}
+    assert any("runs on if it fails everywhere" in remark.text for remark in comparison.result.remarks)
+
+
+@pytest.mark.parametrize(
+    ("constraints", "fault", "kind"),
+    [
+        (order("B", "A") + SPLIT, Fault("crash", "B"), "not restarted"),
+        (order("B", "A") + order("C", "B"), NONE, "early"),
+        (location("A", "n2"), LOSS, "runs"),
+        (location("A", "n1", 50), RETURN, "worse node"),
+    ],
+    ids=range(4),
+)
+def test_the_comparison_notices_missing_rules(constraints: str, fault: Fault, kind: str) -> None:
+    comparison = compare(A + B + C, constraints)
+    comparison.result.rules.clear()
+    assert kind in {deviation.kind for deviation, codes in comparison.explain(fault).items() if not codes}
