@@ -71,6 +71,11 @@ def match_pattern(pattern: str, names: Iterable[str]) -> list[str]:
     return [name for name in names if bool(compiled.search(name)) != pattern.startswith("!")]
 
 
+def clean_name(name: str) -> str:
+    """Return the name with only the characters that the id of a service may have."""
+    return re.sub(r"[^A-Za-z0-9_.@-]", "_", name).lstrip("_.@-") or "unnamed"
+
+
 def choose_name(wanted: str, taken: Container[str]) -> str:
     """Return the name, shortened or numbered if necessary."""
     if len(wanted) <= MAX_NAME_LENGTH and wanted not in taken:

@@ -39,6 +39,9 @@ def translate_fencing(cib: Cib, primitives: list[Primitive]) -> None:
             try:
                 for node, table in _translate_device(cib, primitive, users).items():
                     devices[node][primitive.id] = table
+                    if node in topology and node not in users:
+                        text = f"it is left out for {node}, because no level of that node has it"
+                        cib.result.differ(primitive.element.origin, (), "fencing", text)
             except UntranslatableError as refusal:
                 cib.refuse(primitive.element, *refusal.args)
     for node, name in cib.nodes.items():

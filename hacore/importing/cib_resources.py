@@ -201,7 +201,7 @@ class CibResources:
         properties = self._cib.properties
         defaults = NamedValues(self._operation_defaults, "meta_attributes")
         defaults.get("record-pending")  # hacore always shows an operation in progress
-        default_s = properties.parse("default-action-timeout", parse_duration_s, 0)
+        default_s = properties.parse("default-action-timeout", parse_duration_s, 0.0)
         default_s = defaults.parse("timeout", parse_duration_s, default_s)
         timeouts_s: dict[str, list[float]] = defaultdict(list)
         reactions: dict[str, set[str]] = defaultdict(set)
@@ -365,12 +365,12 @@ def _read_operation(primitive: Primitive, operation: CibElement) -> tuple[str, f
     values = NamedValues([operation], "meta_attributes", "instance_attributes")
     name = operation.get("name")
     operation.read_attributes |= {"interval", "role", "record-pending"}
-    if operation.parse("start-delay", parse_duration_s, values.parse("start-delay", parse_duration_s, 0)):
+    if operation.parse("start-delay", parse_duration_s, values.parse("start-delay", parse_duration_s, 0.0)):
         primitive.differences.append(("option", f"start-delay of {name} is left out: hacore does not wait"))
     if not operation.parse("enabled", parse_flag, values.parse("enabled", parse_flag, True)):
         primitive.differences.append(("option", f"its operation {name} cannot be disabled"))
     elif name == "monitor" and primitive.kind == "ocf" and (level := values.parse("OCF_CHECK_LEVEL", int, 0)):
         primitive.config["check_level"] = max(level, primitive.config.get("check_level", 0))
         primitive.differences.append(("option", "every monitor has the highest of its check levels"))
-    timeout_s = operation.parse("timeout", parse_duration_s, values.parse("timeout", parse_duration_s, 0))
+    timeout_s = operation.parse("timeout", parse_duration_s, values.parse("timeout", parse_duration_s, 0.0))
     return name, timeout_s, operation.get("on-fail", values.get("on-fail"))

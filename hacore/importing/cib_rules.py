@@ -12,7 +12,7 @@ from hacore.documents.rules import Rule, compile_rules
 from hacore.documents.schema import MEMBERS, RULES, Resource
 from hacore.drivers.services.registry import describe_service
 from hacore.importing.cib_constraints import NEEDS, Bond, CibConstraints, CibRelation
-from hacore.importing.cib_document import INFINITY, Cib, CibElement, add_scores, choose_name
+from hacore.importing.cib_document import INFINITY, Cib, CibElement, add_scores, choose_name, clean_name
 from hacore.importing.cib_resources import Primitive
 from hacore.importing.cib_services import CibServices, ImportedService, join_ids, list_ids
 from hacore.manager.dry_run import assign_first_nodes
@@ -29,9 +29,12 @@ RULE_TABLES: dict[Bond, dict[str, JSON]] = {
 DIFFERENCES = {
     Bond.APART: (
         "apart",
-        "if too few nodes are left, the service that runs stays, and the other waits; Pacemaker stops or moves {0}",
+        "the service that runs keeps its node, and the other takes a worse one or waits; Pacemaker stops or moves {0}",
     ),
-    Bond.PREFERABLY_APART: ("apart-score", "staying apart counts more than any preferred node, whatever the score"),
+    Bond.PREFERABLY_APART: (
+        "apart-score",
+        "staying apart outweighs preferred nodes and stickiness, but stops nothing; Pacemaker adds up the scores",
+    ),
     Bond.PREFERABLY_AFTER: ("optional-order", "while {1} is down, each start of {0} is delayed by timeout_s, 300 s"),
 }
 """Codes and texts, in which {0} is the dependent service, and {1} the other."""
@@ -73,7 +76,7 @@ class CibRules:
             services.ignore_held()
 
     def _propose(self, name: str, proposal: _Proposal) -> tuple[str, str]:
-        id_ = choose_name("".join(filter(str.isprintable, name)).strip() or "rule", self._proposals)
+        id_ = choose_name(clean_name(name), self._proposals)
         self._proposals[id_] = proposal
         return "rules", id_
 
@@ -144,9 +147,7 @@ class CibRules:
         for each in found:
             self._result.accept(each.element.origin, owners[0].entry)
             if -INFINITY < each.score < 0:
-                text = (
-                    "a negative sum of scores forbids the node for good, unless the resource runs there now"
-                )
+                text = "a negative sum of scores forbids the node for good, unless the resource runs there now"
                 self._result.differ(each.element.origin, owners[0].entry, "negative-score", text, list_ids(parts))
         if not allowed:
             self._constraints.hold(parts, f"no node is allowed for all of {join_ids(parts)}")

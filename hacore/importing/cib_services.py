@@ -7,20 +7,21 @@ are computed for both managers, and each difference is stated with the resources
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import TypeAlias
 
 from hacore.importing.cib_constraints import NEEDS, ORDERS, Bond, CibConstraints
-from hacore.importing.cib_document import INFINITY, Cib, add_scores, choose_name, parse_flag
+from hacore.importing.cib_document import INFINITY, Cib, add_scores, choose_name, clean_name, parse_flag
 from hacore.importing.cib_resources import Primitive
 from hacore.protocol.requests import JSON
 
 Edge: TypeAlias = tuple[Primitive, Primitive]
 
+STORAGE_AGENTS = {"drbd", "Filesystem", "LVM", "LVM-activate", "ZFS"}
+"""A resource that is colocated with one of these joins its group even without an order."""
 DEPENDENCY_TEXTS = {
     "restarts-with": "hacore also restarts {} after a crash of {}",
     "fails-with": "hacore also keeps {} down while any of {} cannot start; list minor members in optional_members",
@@ -117,7 +118,7 @@ class CibServices:
 
     def _form_groups(self) -> list[list[Primitive]]:
         orders = self._list_edges(*ORDERS)
-        storage = [edge for edge in self._list_edges(Bond.WITH) if edge[1].kind == "drbd"]
+        storage = [edge for edge in self._list_edges(Bond.WITH) if edge[1].agent in STORAGE_AGENTS]
         grouped = self._connect(edge for edge in (*orders, *storage) if edge[1] in self.companions[edge[0]])
         earlier, groups = self._reach(orders), []
         for later, first in orders:
@@ -132,7 +133,7 @@ class CibServices:
         while remaining:
             together = grouped[next(iter(remaining))]
             waiting = [each for each in remaining if each in together]
-            waiting.sort(key=lambda each: (each in self.stopped, each.kind != "drbd"))
+            waiting.sort(key=lambda each: (each in self.stopped, each.kind != "drbd", each.agent not in STORAGE_AGENTS))
             members: list[Primitive] = []
             while waiting:
                 ready = (each for each in waiting if earlier[each].intersection(waiting) == {each})
@@ -151,7 +152,7 @@ class CibServices:
         sid = f"{members[0].kind}:{members[0].name}"
         if is_group or sid in result.services:
             taken = {other.removeprefix("group:") for other in result.services}
-            sid = "group:" + choose_name(_clean_name(next(iter(group_ids), members[-1].id)), taken)
+            sid = "group:" + choose_name(clean_name(next(iter(group_ids), members[-1].id)), taken)
         service = ImportedService(sid, members)
         self.services.append(service)
         result.services[sid] = service.table
@@ -175,7 +176,7 @@ class CibServices:
         """Change only the ids that hacore cannot keep, because agents name their state files after them."""
         reserved = {"members"} if is_group else set()
         for member in sorted(members, key=lambda each: each.kind != "drbd"):
-            wanted = _clean_name(member.name.replace(".", "_") if is_group else member.name)
+            wanted = clean_name(member.name.replace(".", "_") if is_group else member.name)
             if choose_name(wanted, reserved) != member.name:
                 member.name = choose_name(wanted, reserved | self._names)
                 self._names.add(member.name)
@@ -234,6 +235,8 @@ class CibServices:
                 texts["crash-limit"] = "an optional member is restarted however often it crashes"
             elif member in required and member.threshold != limit:
                 texts["crash-limit"] = f"it shares the lowest migration-threshold of its group, {limit}"
+            if 0 < member.threshold < INFINITY:
+                texts["retries"] = "its migration-threshold bans no node for ever, and never the last one"
             if member.fences_if_stuck and not options["fence_if_stuck"]:
                 texts["on-fail"] = "its failed stop does not fence the node, because that of another member must not"
             if member in required and not member.is_critical and len(self.companions[member]) > 1:
@@ -301,7 +304,3 @@ class CibServices:
         if parts := [part for part, found in causes_by_part.items() if found & causes]:
             origin, text = parts[0].element.origin, DEPENDENCY_TEXTS[code].format(join_ids(parts), join_ids(causes))
             self._cib.result.differ(origin, service.entry, code, text, list_ids(parts), causes=list_ids(causes))
-
-
-def _clean_name(name: str) -> str:
-    return re.sub(r"[^A-Za-z0-9_.@-]", "_", name).lstrip("_.@-") or "resource"

@@ -23,7 +23,7 @@ GENERAL_DIFFERENCES = (
     "hacore monitors every resource each 5 s (timing.monitor_s), whatever its interval. It calls only start, stop, "
     "monitor and validate-all. A timeout that is not set has hacore's default; systemd limits a unit's start.",
     "failed starts are retried for ever. Crashes count for 300 s; without a migration-threshold, the third one moves "
-    "the service.",
+    "the service. No cleanup is needed: with failback, it returns after timing.failback_delay_s.",
     "among equally preferred nodes, hacore may choose another one, and moves no running service to even out the load.",
     "every node needs a watchdog, which sbd must release.",
 )
@@ -36,7 +36,10 @@ INTERNAL_PROPERTIES = (
 DIFFERENT_PROPERTIES = {
     "(stonith|fencing)-enabled": ("true", "fencing cannot be switched off: a lost node is reset by its watchdog"),
     "(stonith|fencing)-action": ("off poweroff", "a node that a device has fenced stays off"),
-    "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": ("", "hacore has its own; see `hacore timing`"),
+    "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": (
+        "",
+        "hacore has its own; see `hacore timing`",
+    ),
     "no-quorum-policy": ("suicide fence", "a node that is cut off from the majority is reset by its watchdog"),
     "startup-fencing|concurrent-fencing": ("true", "every lost node that has services is fenced at once"),
     "(batch|migration|node-action)-limit": ("", "the setting max_workers limits the operations of each node"),

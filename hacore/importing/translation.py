@@ -12,7 +12,7 @@ from enum import StrEnum, auto
 import tomli_w
 
 from hacore.api.cluster_file import format_key
-from hacore.documents.redaction import has_inline_secret, is_secret
+from hacore.documents.redaction import MASK, has_inline_secret, is_secret
 from hacore.errors import InvalidInputError
 from hacore.protocol.requests import JSON
 
@@ -161,7 +161,7 @@ class Translation:
 def _may_be_secret(name: str, value: str) -> bool:
     """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
     is_suspect = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE) and not value.startswith("/")
-    return bool(is_suspect) or value == CIBSECRET or is_secret(name, value) or has_inline_secret(value)
+    return bool(is_suspect) or value in {CIBSECRET, MASK} or is_secret(name, value) or has_inline_secret(value)
 
 
 def _render_remark(remark: Remark) -> list[str]:

@@ -6,8 +6,8 @@ interpret constraints: if hacore chooses other nodes, Pacemaker is asked whether
 
 from __future__ import annotations
 
+import re
 import subprocess
-from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -68,16 +68,16 @@ class Deviation(NamedTuple):
 
 @lru_cache
 def run_pacemaker(cib: str, *arguments: str) -> Outcome:
-    """Run transitions until nothing is started any more."""
+    """Run one transition."""
     with TemporaryDirectory() as directory:
         source, result, graph = (Path(directory, name) for name in ("in.xml", "out.xml", "graph.xml"))
         source.write_text(cib)
-        command = ["crm_simulate", "-S", "--output-as=xml", f"-x{source}", f"-O{result}", f"-G{graph}", *arguments]
+        command = ["crm_simulate", "-S", "-x", str(source), "-O", str(result), "-G", str(graph), *arguments]
         done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PATH": SEARCH_PATH})
         assert done.returncode == 0, done.stdout + done.stderr
         earlier, changed = read_start_order(ElementTree.parse(graph).getroot()), result.read_text()
-    resources = ElementTree.fromstring(done.stdout).iterfind("revised_cluster_status//resource")
-    nodes = {resource.attrib["id"]: node.attrib["name"] for resource in resources for node in resource.iterfind("node")}
+    _, status = done.stdout.split("Revised Cluster Status")
+    nodes = dict(re.findall(r"(\S+)\s+\(ocf:\S+\s+Started (\w+)", status))
     return Outcome(nodes, list(earlier), earlier, changed)
 
 
@@ -100,7 +100,7 @@ def add_constraints(cib: str, constraints: list[str]) -> str:
 class ImportedCluster:
     """The real daemons on simulated nodes, with the services and rules of a cluster file."""
 
-    def __init__(self, result: Translation, patch: pytest.MonkeyPatch) -> None:
+    def __init__(self, result: Translation, timing: Timing, patch: pytest.MonkeyPatch) -> None:
         with TemporaryDirectory() as directory:
             Path(directory, "file").write_text(result.render())
             file = read_cluster_file(Path(directory, "file"))
@@ -109,7 +109,7 @@ class ImportedCluster:
         self.parts = {sid: tuple(service.part_ids() or [sid]) for sid, service in file.services.items()}
         for module in (cluster_state, simulated_host):  # the simulator's own groups all have the same members
             patch.setattr(module, "list_parts", self.parts.__getitem__)
-        self.sim = Simulator(1, nodes=file.nodes, timing=Timing(failback_delay_s=2))
+        self.sim = Simulator(1, nodes=file.nodes, timing=timing)
         self.started: list[str] = []
         self.broken, self._start = "", self.sim.services.start
         patch.setattr(self.sim.services, "start", self._record_start)
@@ -173,8 +173,9 @@ class Comparison:
         return faults + [fault for it in self.booted.nodes for fault in (Fault("crash", it), Fault("broken", it))]
 
     def run_hacore(self, fault: Fault) -> Outcome:
+        timing = Timing(failback_delay_s=2) if fault.kind == "return" else Timing()
         with pytest.MonkeyPatch.context() as patch:
-            return ImportedCluster(self.result, patch).inject(fault)
+            return ImportedCluster(self.result, timing, patch).inject(fault)
 
     def ask_pacemaker(self, fault: Fault, *constraints: str) -> Outcome:
         """Return the outcome of the fault, with further constraints."""
@@ -183,7 +184,9 @@ class Comparison:
         cib = add_constraints(self.booted.cib, [*constraints])
         if fault.kind in {"crash", "broken"}:
             code = 7 if fault.kind == "crash" else 6  # "not running", and "not configured", which is fatal everywhere
-            return run_pacemaker(cib, f"-i{fault.target}_monitor_10000@{self.booted.nodes[fault.target]}={code}")
+            return run_pacemaker(
+                cib, f"--op-inject={fault.target}_monitor_10000@{self.booted.nodes[fault.target]}={code}"
+            )
         lost = run_pacemaker(cib, f"--node-down={fault.target}")
         return lost if fault.kind == "node" else run_pacemaker(lost.cib, f"--node-up={fault.target}")
 
@@ -218,16 +221,20 @@ class Comparison:
         for deviation in self.find_deviations(fault):
             remarks = [remark for remark in self.result.remarks if deviation.resource in remark.services]
             codes[deviation] = {remark.code for remark in remarks if self._predicts(remark, deviation, fault)}
-        for deviation in codes:
+        for deviation, own in codes.items():
             needed = self.booted.earlier.get(deviation.resource, ())
             causes = [Deviation(kind, name) for name in needed for kind in CAUSES.get(deviation.kind, ())]
-            codes[deviation] = codes[deviation] or {code for cause in causes for code in codes.get(cause, ())}
+            codes[deviation] = own or {code for cause in causes for code in codes.get(cause, ())}
         return codes
 
     def _predicts(self, remark: Remark, deviation: Deviation, fault: Fault) -> bool:
         theirs, causes = self.ask_pacemaker(fault), set(remark.causes)
         is_cause_down = not causes <= theirs.nodes.keys()
         uses_banned_node = theirs.nodes.get(deviation.resource) in causes
+        has_cause_crashed = fault.kind == "crash" and fault.target in causes
+        survivors = {name for name, node in self.booted.nodes.items() if fault.target not in {name, node}}
+        is_displaced = any(theirs.nodes.get(it) != self.booted.nodes[it] for it in survivors & {*remark.services})
+        lacks_node = is_displaced or not theirs.nodes.keys() >= {*remark.services}
         predictions = {
             "fails-with": {"down": is_cause_down},
             "optional-order": {"down": is_cause_down},
@@ -235,9 +242,10 @@ class Comparison:
             "restarts-with": {"restarted": not causes.isdisjoint(theirs.started)},
             "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
             "failback": {"worse node": fault.kind == "return"},
-            "crash-limit": {"worse node": fault.kind == "crash" and fault.target in causes},
-            "apart": {"down": True, "runs": True, "worse node": True},
-            "apart-score": {"worse node": True},
+            "crash-limit": {"worse node": has_cause_crashed, "restarted": has_cause_crashed},
+            "retries": {"runs": has_cause_crashed and is_cause_down},
+            "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
+            "apart-score": {"runs": True, "worse node": True},
             "negative-score": {"down": True, "runs": True, "worse node": True},
             "ignored": {"down": True},
         }

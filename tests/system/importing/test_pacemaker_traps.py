@@ -78,7 +78,9 @@ TRAPS = {
     "scores hold with colocation": Trap(A + B, A_WITH_B + SPLIT, RETURN, "A@n1 B@n1"),
     "a negative score forbids": Trap(A, location("A", "n2", -50), LOSS, ""),
     "negative scores spare the primary": Trap(A + B, A_WITH_B + ban("A").replace("INFINITY", "50"), NONE, "B"),
-    "order after a disabled member": Trap(group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A"),
+    "order after a disabled member": Trap(
+        group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A"
+    ),
     "apart stops the survivor": Trap(
         A + B, colocation("A", "B", "-INFINITY") + SPLIT, LOSS, "B@n2", "A runs: apart; B down: apart"
     ),
@@ -89,6 +91,9 @@ TRAPS = {
     "broken last member": Trap(group("G", A, B), "", Fault("broken", "B"), "A", "A down: fails-with"),
     "broken minor member": Trap(group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1"),
     "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
+    "threshold on the last node": Trap(
+        dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"
+    ),
     "ids are kept": Trap(dummy("Web_Site.1"), "", NONE, "Web_Site.1"),
 }
 

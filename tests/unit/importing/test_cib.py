@@ -178,6 +178,19 @@ def test_no_password_is_printed(tmp_path: Path) -> None:
     assert translate(cib).services["ocf:db"]["config"]["parameters"] == {**files, "password_file": "/etc/pw"}
 
 
+def test_alerts_roles_and_standby_are_refused() -> None:
+    sections = xml("alerts", xml("alert", id="mail"), id=None) + xml("acls", xml("acl_role", id="reader"), id=None)
+    standby = pairs("instance_attributes", {"standby": "on"}, id="x")
+    result = translate(make_cib(A, "", sections).replace("</node>", f"{standby}</node>", 1))
+    assert list_refused(result) == {"alert mail", "acl_role reader", "standby in instance_attributes x"}
+
+
+def test_a_server_joins_the_group_of_its_disk_without_an_order() -> None:
+    result = translate(make_cib(A + primitive("fs", "ocf:test:Filesystem"), colocation("A", "fs")))
+    assert result.services["group:A"]["config"]["members"] == ["ocf:fs", "ocf:A"]
+    assert "also restarts A after a crash of fs" in result.render()
+
+
 def test_no_name_ends_a_comment() -> None:
     result = translate(make_cib(xml("bundle", id="a\nstore_members = []\n#")))
     assert "store_members" not in tomllib.loads(result.render())
