@@ -236,7 +236,7 @@ class CibServices:
             elif member in required and member.threshold != limit:
                 texts["crash-limit"] = f"it shares the lowest migration-threshold of its group, {limit}"
             if 0 < member.threshold < INFINITY:
-                texts["retries"] = "its migration-threshold bans no node for ever, and never the last one"
+                texts["retries"] = "its migration-threshold bans no node for ever; on the last one, its service restarts"
             if member.fences_if_stuck and not options["fence_if_stuck"]:
                 texts["on-fail"] = "its failed stop does not fence the node, because that of another member must not"
             if member in required and not member.is_critical and len(self.companions[member]) > 1:

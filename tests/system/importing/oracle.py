@@ -243,7 +243,7 @@ class Comparison:
             "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
             "failback": {"worse node": fault.kind == "return"},
             "crash-limit": {"worse node": has_cause_crashed, "restarted": has_cause_crashed},
-            "retries": {"runs": has_cause_crashed and is_cause_down},
+            "retries": dict.fromkeys(("runs", "restarted"), has_cause_crashed and is_cause_down),
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},
             "negative-score": {"down": True, "runs": True, "worse node": True},

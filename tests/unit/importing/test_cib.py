@@ -130,6 +130,7 @@ def test_templates_references_tags_and_defaults() -> None:
     assert [rule["after"] for rule in result.rules.values() if rule.get("restart")] == [["ocf:db"]]
 
 
+@pytest.mark.thorough
 def test_an_unknown_attribute_or_element_is_refused_wherever_it_is() -> None:
     for index in range(len(ElementTree.fromstring(RICH).findall("configuration//*"))):
         for is_element in (False, True):

@@ -105,7 +105,7 @@ REFUSED = {
 }
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXPRESSIBLE)
 def test_all_services_survive_the_failure_of_any_node(name: str) -> None:
     result = translate(EXPRESSIBLE[name])
