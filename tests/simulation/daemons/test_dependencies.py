@@ -85,6 +85,7 @@ def restart_and_replace_master(chain: Chain) -> None:
 )
 def test_planned_stop_comes_after_those_of_dependents(change: Callable[[Chain], None]) -> None:
     chain = Chain()
+    chain.sim.services.hanging.add(WEB)  # otherwise the order could be right by chance
     change(chain)
     chain.await_restart()
     assert chain.actions == STOPS + STARTS
