@@ -34,9 +34,13 @@ class Chain(CheckedCluster):
         self.set_rules(app=app, web=StartOrder([WEB], [APP], restart=True), **rules)
         self.sim.run(8)
         self.actions: list[str] = []
+        self.has_stopped_early = False
+        """Whether the stop of another service has begun while WEB was running."""
         self.sim.before_request = self._record_action
 
     def _record_action(self, _: SimProcess, request: Request[Any]) -> None:
+        if isinstance(request, Stop) and request.sid != WEB and self.operator.find_nodes(WEB):
+            self.has_stopped_early = True
         if isinstance(request, Start | Stop):
             self.actions.append(f"{type(request).__name__.lower()} {request.sid.partition(':')[2]}")
 
@@ -89,6 +93,7 @@ def test_planned_stop_comes_after_those_of_dependents(change: Callable[[Chain], 
     change(chain)
     chain.await_restart()
     assert chain.actions == STOPS + STARTS
+    assert not chain.has_stopped_early
 
 
 def crash_without_store(chain: Chain) -> None:
