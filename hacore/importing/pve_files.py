@@ -145,11 +145,11 @@ def _read_file(path: Path, files: PveFiles) -> None:
         files.fence_lines += [Origin("fence device", str(path), number) for number, line in lines if line]
     elif path.name == "replication.cfg":
         files.replicated_numbers |= {job.name.partition("-")[0] for job in _parse_sections(path, lines)}
+    elif path.name in _HA_FILES or kinds & _SECTION_KINDS:
+        files.sections += _parse_sections(path, lines)
     elif path.name.startswith("datacenter") or kinds & _OPTION_LISTS:
         for key, option in _parse_settings(path, lines):
             _add_option(files.settings, key, option)
-    elif path.name in _HA_FILES or kinds & _SECTION_KINDS:
-        files.sections += _parse_sections(path, lines)
     else:
         raise MalformedSourceError(f"{path}:1: neither a file of Proxmox VE HA, nor the XML of `cibadmin --query`")
 

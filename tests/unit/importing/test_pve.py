@@ -289,6 +289,7 @@ def test_nothing_is_dropped_silently_and_no_password_is_printed(pve: PveDirector
         ("rules", on("a", "vm:100", "node1:high"), "3: nodes of node-affinity a: must be a whole number"),
         ("rules", on("a", "100", "node1"), "1: node-affinity a: bad service id"),
         ("datacenter", "\ncrs: ha-auto-rebalance-margin=nan", "2: setting crs.ha-auto-rebalance-margin: must be a"),
+        ("datacenter", "vm: 104\n\nha: shutdown_policy=freeze", "3: expected `KIND: NAME`"),
         ("datacenter", "max_workers 4", "1: expected `KEY: VALUE`"),
     ],
 )
