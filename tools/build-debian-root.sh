@@ -7,9 +7,11 @@
 #   tools/build-debian-root.sh servers      Debian 12 with its server packages, for `make test-packages`; 1 GB
 #   tools/build-debian-root.sh drbd         Debian 12 with User-mode Linux, DRBD and PostgreSQL, for `make test-vm`; 700 MB
 #   tools/build-debian-root.sh pacemaker    Debian 13 with Pacemaker, corosync and sbd, for `make benchmark`; 300 MB
+#   tools/build-debian-root.sh switch       Debian 13 with systemd, Pacemaker and PostgreSQL, for `make test-deploy`; 900 MB
 set -eu
 suite=trixie
 downloads="" # packages that apt can later install without a network
+agents=""    # the same, without their recommended packages
 case ${1:-} in
 debian12 | debian13)
     agents=fence-agents-ipmilan
@@ -29,7 +31,11 @@ drbd)
     packages="user-mode-linux systemd systemd-sysv dbus udev kmod iproute2 procps psmisc e2fsprogs busybox-static python3
 drbd-utils resource-agents postgresql etcd-server fence-agents ipmitool python3-cffi-backend" ;;
 pacemaker) packages="pacemaker pacemaker-cli-utils corosync sbd python3" ;;
-*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker" >&2 && exit 2 ;;
+switch)
+    packages="systemd systemd-sysv dbus iproute2 procps psmisc kmod gawk e2fsprogs openssh-server python3
+pacemaker pacemaker-cli-utils corosync sbd resource-agents postgresql"
+    downloads="etcd-server etcd-client" ;;
+*) echo "usage: $0 debian12|debian13|engines|servers|drbd|pacemaker|switch" >&2 && exit 2 ;;
 esac
 root=${XDG_CACHE_HOME:-$HOME/.cache}/hacore/$1
 [ ! -e "$root" ] || exit 0
@@ -38,6 +44,6 @@ mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$root.new"
 unshare --mount mmdebstrap --variant=apt --include="$(echo $packages)" --dpkgopt=force-unsafe-io \
     ${downloads:+--skip=cleanup/apt "--customize-hook=chroot \"\$1\" apt-get install -y --install-recommends --download-only $downloads"} \
-    ${downloads:+"--customize-hook=chroot \"\$1\" apt-get install -y --no-install-recommends --download-only ipmitool $agents"} \
+    ${agents:+"--customize-hook=chroot \"\$1\" apt-get install -y --no-install-recommends --download-only ipmitool $agents"} \
     --aptopt='Acquire::Check-Valid-Until "false"' $suite "$root.new" $mirror
 mv "$root.new" "$root"

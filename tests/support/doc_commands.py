@@ -13,3 +13,8 @@ def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
         heading, _, text = section.partition("\n")
         blocks = re.findall(r"(?:^    .*\n|^\n(?=    ))+", text, re.MULTILINE)
         yield heading, [re.sub(r"^    ", "", block, flags=re.MULTILINE).strip() for block in blocks]
+
+
+def accept_import_differences(script: str) -> str:
+    """Return a script that continues if ``hacore import`` states differences, but not if it refuses something."""
+    return re.sub(r"^hacore import .*", r"\g<0> || [ $? = 3 ]", script, flags=re.MULTILINE)

@@ -6,7 +6,7 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import mkdtemp
@@ -93,9 +93,12 @@ def read_blocks(page: Path, title: str) -> list[str]:
 class DeployedCluster:
     """The machines of the guide. Each has the current directory /srv/hacore with the package, and /srv/shared."""
 
+    roots: Mapping[int, Path] = ROOTS
+    prepare = PREPARE
+
     def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
         self.checkout, self.shared = path / "checkout", path / "shared"
-        self._path, self._cleanup, self._package, self._root = path, cleanup, package, ROOTS[release]
+        self._path, self._cleanup, self._package, self._root = path, cleanup, package, self.roots[release]
         for directory in (self.checkout, self.shared):
             directory.mkdir()
         shutil.copy(package, self.checkout)
@@ -109,7 +112,9 @@ class DeployedCluster:
         path = Path(mkdtemp(prefix=name, dir=self._path))
         prefix = self.net.command_prefix(NAMES.index(name))
         places = {"root": self._root, "checkout": self.checkout, "shared": self.shared}
-        machine = Machine(name, path, prefix, DEBIAN_BOOT_SCRIPT, prepare=PREPARE, subnet=self.net.subnet, **places)
+        machine = Machine(
+            name, path, prefix, DEBIAN_BOOT_SCRIPT, prepare=self.prepare, subnet=self.net.subnet, **places
+        )
         self.machines[name] = self._cleanup.enter_context(closing(machine))
 
     def run(self, name: str, script: str) -> subprocess.CompletedProcess[str]:

@@ -64,7 +64,9 @@ program ha-manager <<'END'
 systemctl -q is-active pve-ha-crm
 cd /etc/pve/ha
 case "$1 $3" in
-"set --state") echo "service $2 $4" > $2;;
+"set --state")
+    echo "service $2 $4" > $2
+    sed -E 's/service (.*):(.*) (.*)/\1: \2\n\tstate \3\n/' *:* > resources.cfg;;
 "status ") cat *:*;;
 *) exit 2;;
 esac

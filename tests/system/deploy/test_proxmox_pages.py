@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hacore.config.store_backends import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
-from tests.support.doc_commands import read_sections
+from tests.support.doc_commands import accept_import_differences, read_sections
 from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.machine import DeployMachine
@@ -54,6 +54,7 @@ class ProxmoxCluster:
         wait_for("the group of pmxcfs", lambda: self.hosts["pve1"].run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S)
         self.hosts["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
         self.hosts["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
+        self.hosts["pve1"].run_ok("for guest in vm:100 ct:101; do ha-manager set $guest --state started; done")
 
     def _format_mounts(self, name: str) -> str:
         """Return a script that gives a host this Python and its view of pmxcfs, and hides its watchdog."""
@@ -66,7 +67,7 @@ class ProxmoxCluster:
         """Run steps on the nodes that their headings name, up to the one whose heading contains ``last``."""
         for heading, script in steps:
             for name in NODES_BY_HEADING[heading.rpartition(", ")[2]]:
-                self.hosts[name].run_ok(script)
+                self.hosts[name].run_ok(accept_import_differences(script))
             if last in heading:
                 return
         raise AssertionError(f"the page has no more section '{last}'")
@@ -103,6 +104,13 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     cluster.follow(set_up, "configuration")
     assert "Proxmox's HA manager is active" in pve1.run("hacore create --node pve1").stderr
     cluster.pmxcfs.advance_clocks(120)
+    cluster.follow(set_up, "Start")
+    cluster.follow(move, "Adopt the guests")
+    cluster.settle()
+    assert cluster.guest_pids() == pids
+
+    pve1.run_ok("for guest in vm:100 ct:101; do hacore remove $guest --leave-running; done")
+    wait_for("the removal", lambda: ":10" not in pve1.run_ok("sleep 2; hacore status"), MAX_WAIT_S)
     cluster.follow(set_up, "Guests")
     cluster.settle()
     assert "survive a network outage of 40 s" in pve1.run_ok("hacore doctor")
