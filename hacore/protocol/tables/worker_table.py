@@ -67,7 +67,7 @@ BROKEN = Fact("BROKEN", FactSource.DEVICE, "The service has failed or exited her
 REPAIRABLE = Fact(
     "REPAIRABLE",
     FactSource.DEVICE,
-    "The service is a broken group whose first member runs, and whose configuration is unchanged since its start.",
+    "The service is a broken group whose first required member runs, and no change forbids a restart of the others.",
 )
 BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")
@@ -88,7 +88,7 @@ PINNED = Fact("PINNED", FactSource.DEVICE, "The service is being moved, and has 
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")
-RESTART_MEMBERS = Action("RESTART_MEMBERS", Scope.SERVICE, "Stop and start the failed member and those after it.")
+RESTART_MEMBERS = Action("RESTART_MEMBERS", Scope.SERVICE, "Stop and start the members that are not as requested.")
 MOVE_SERVICE = Action("MOVE_SERVICE", Scope.SERVICE, "Move the running service to the target.")
 SEND_DATA = Action("SEND_DATA", Scope.SERVICE, "Move the data of the stopped service to the target.")
 ABORT_OPERATION = Action("ABORT_OPERATION", Scope.SERVICE, "End the operation that has locked the service.")

@@ -121,8 +121,8 @@ def test_broken_optional_member_leaves_the_database_alone(cluster: ProcessCluste
         cluster.run_ok(verb, "group:pbx", *arguments, "--wait", str(MAX_WAIT_S / 2))
 
     command = "--set={0}.command=echo $$ >> {1}/{0}; test ! -e {1}/{0}.broken && exec sleep 600"
-    settings = [command.format(name, tmp_path) for name in ("db", "extra")]
-    run("add", "--node=node1", "--members=proc:db,proc:extra", "--optional-members=extra", *settings)
+    settings = [command.format(name, tmp_path) for name in ("sql", "extra")]
+    run("add", "--node=node1", "--members=proc:sql,proc:extra", "--optional-members=extra", *settings)
     run("start")
     assert show("status").count("group:pbx") == 1
 
@@ -138,13 +138,13 @@ def test_broken_optional_member_leaves_the_database_alone(cluster: ProcessCluste
     assert "old configuration" not in show("status")
     run("stop", "--member=extra")
     starts = list_pids("fixed")
-    [database] = list_pids("db")
+    [database] = list_pids("sql")
     assert Path("/proc", database).exists()
 
     run("relocate", "node2")
     assert list_pids("fixed") == starts
     run("start", "--member=extra")
-    assert (len(list_pids("db")), list_pids("fixed")[:-1]) == (2, starts)
+    assert (len(list_pids("sql")), list_pids("fixed")[:-1]) == (2, starts)
     cluster.run_ok("remove", "group:pbx", "--stop")
 
 
