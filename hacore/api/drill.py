@@ -15,7 +15,7 @@ from hacore.api.arguments import get_managed
 from hacore.api.goals import Progress
 from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, read, update
-from hacore.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
+from hacore.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_usable
 from hacore.documents.node_reports import DRILL_REPORT, DrillRequest, drill_request_key
 from hacore.documents.schema import RESOURCES, Resource, dump, members_of, resources_of, settings_of
 from hacore.errors import (
@@ -108,12 +108,12 @@ def _read_view(cluster: StoreConnection) -> ClusterView:
 
 
 def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
-    """Whether the service runs on the node, and no health check of it is failing or starting."""
+    """Whether the service runs on the node with all required members, and no health check is failing or starting."""
     record, lrm = view.manager.services.get(sid), view.lrms[node]
-    if record is None or (record.state, record.node) != ("started", node):
+    if record is None or sid not in view.resources or (record.state, record.node) != ("started", node):
         return False
     is_running = is_reported_running(view.snapshot, view.manager, sid, lrm)
-    return is_running and is_ready(lrm.health.get(record.request_id, {}))
+    return is_running and is_usable(view.resources[sid], lrm.health.get(record.request_id, {}))
 
 
 # ------------------------------------------------------------------------------------------------ asking the nodes

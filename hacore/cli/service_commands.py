@@ -402,7 +402,8 @@ def stop(sid: str, member: str | None, timeout_s: int | None, wait_s: float | No
     `hacore start SERVICE`.
 
     A member stays stopped until `hacore start --member`, also after a restart or a failover of its group. While a
-    required member is stopped, the health check of the whole group is not run.
+    required member is stopped, the health check of the whole group is not run, and the group counts as down for
+    rules with --after or --requires.
 
     \b
     Examples:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
 
+from hacore.documents.checks import lacks_required_member
 from hacore.documents.rules import StartOrder, index_requirements
 from hacore.documents.schema import (
     NOT_RUNNING_STATES,
@@ -79,9 +80,16 @@ class NodeDuties:
 
     def awaits_dependents(self, job: Job, waited_s: float) -> bool:
         """Whether the job would stop its service too early. One with a lock goes ahead, to find the end of the lock."""
-        if not (job.restart or job.state in STOPPING_STATES) or job.sid in self.lrm_status.busy:
+        if not self._is_planned_stop(job) or job.sid in self.lrm_status.busy:
             return False
         return waited_s < max(find_awaited_stops(self.status, job.sid, self.required_by).values(), default=0.0)
+
+    def _is_planned_stop(self, job: Job) -> bool:
+        """Whether the job stops its service, or the first of the required members that an operator stops."""
+        if job.restart or job.state in STOPPING_STATES:
+            return True
+        resource, health = self.resource_or_default(job.sid), self.lrm_status.health.get(job.request_id, {})
+        return job.state == "watch" and resource.is_partly_stopped and not lacks_required_member(resource, health)
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from hacore.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.daemons.shutdown import ShutdownStops
 from hacore.daemons.start_gate import NodeChecks, StartGate
-from hacore.documents.checks import DISABLED, is_ready
+from hacore.documents.checks import DISABLED, is_usable
 from hacore.documents.schema import ServiceRecord, member_key
 from hacore.protocol.durations import Timing, start_pause_s
 from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
@@ -443,7 +443,8 @@ class JobQueue:
         runs = (record.state, outcome) == ("started", "success")
         restart = runs and self._is_restart_due(sid, duties)
         is_awaited = runs and self.start_gate.is_check_due(sid, duties)
-        is_awaited = is_awaited and is_ready(self.changes.get_health(record.request_id, duties))
+        if is_awaited:
+            is_awaited = is_usable(duties.resource_or_default(sid), self.changes.get_health(record.request_id, duties))
         is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
         is_due = not outcome or restart or is_awaited or is_check_due or (runs and self._has_member_news(sid, duties))
         if not is_due or self.workers.is_busy(sid):

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from hacore.daemons.assignments import NodeDuties, StatusChanges
-from hacore.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult, is_ready
+from hacore.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult, is_usable
 from hacore.documents.rules import NO_RULES, CompiledRules
 from hacore.documents.schema import RULES, CheckReport, dump
 from hacore.manager.node_checks import NO_REPORT, read_checks
@@ -231,7 +231,8 @@ class StartGate:
         return any(id_ not in cleared for id_ in requests)
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Clear the starts that wait for the job's service, if it runs and is ready."""
+        """Clear the starts that wait for the job's service, if it runs and is usable."""
         runs = job.state in {"started", "watch"} and outcome.code == "success"
-        if runs and is_ready(outcome.health) and self.is_check_due(job.sid, duties):
+        is_awaited = runs and self.is_check_due(job.sid, duties)
+        if is_awaited and is_usable(duties.resource_or_default(job.sid), outcome.health):
             self._changes.cleared[job.sid] = duties.ordered_starts.requests[job.sid]

@@ -112,6 +112,17 @@ def is_ready(health: Mapping[str, Health]) -> bool:
     return all(part.is_detached or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
 
 
+def lacks_required_member(resource: Resource, health: Mapping[str, Health]) -> bool:
+    """Whether the node has stopped a required member for an operator, or has tried to."""
+    detached = (part.partition(":")[2] for part, state in health.items() if state.is_detached)
+    return any(name not in resource.optional_members for name in detached)
+
+
+def is_usable(resource: Resource, health: Mapping[str, Health]) -> bool:
+    """Whether a running service is ready, and none of its required members is stopped, or about to be."""
+    return is_ready(health) and not (resource.is_partly_stopped or lacks_required_member(resource, health))
+
+
 def is_unmonitored(health: Mapping[str, Health]) -> bool:
     """Whether the failure of some part of a service would not be noticed."""
     return any(part.state == UNMONITORED for part in health.values())

@@ -269,6 +269,11 @@ class Resource(ServiceConfig, omit_defaults=True):
         policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
         return policy == "kill"
 
+    @property
+    def is_partly_stopped(self) -> bool:
+        """Whether a required member must not run. For the services that start after it, the group is then down."""
+        return any(name not in self.optional_members for name in self.stopped_members)
+
     def part_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
         members = self.config.get("members")

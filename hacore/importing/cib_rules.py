@@ -103,6 +103,7 @@ class CibRules:
             table = RULE_TABLES[bond] | {"resources": [later, first]}
             if table["type"] == "start-order":
                 table |= {"resources": [later], "after": [first]}
+                self._hold_if_blocked(relation)
             restricted = [dependent] if bond in {*NEEDS, Bond.APART} else []
             entry = self._propose(element.id, _Proposal(table, [element], restricted))
             if bond in DIFFERENCES:
@@ -110,6 +111,14 @@ class CibRules:
                 affected = list_ids(services.companions[dependent] | services.companions[primary])
                 causes = list_ids(services.service_of[primary].members)
                 self._result.differ(element.origin, entry, code, text.format(later, first), affected, causes=causes)
+
+    def _hold_if_blocked(self, relation: CibRelation) -> None:
+        """Hold a dependent that Pacemaker runs, but that would wait for a stopped member of the primary's group."""
+        group = self._services.service_of[relation.primary]
+        stopped = {*group.table.get("stopped_members", ())} - {*group.table.get("optional_members", ())}
+        if stopped and relation.bond is not Bond.PREFERABLY_AFTER and relation.dependent not in self._services.stopped:
+            reason = f"{relation.dependent.id} would wait for the stopped member {min(stopped)} of {group.sid}"
+            self._constraints.hold([relation.dependent], reason)
 
     def _check_within_group(self, relation: CibRelation) -> None:
         element, dependent, bond, primary = relation

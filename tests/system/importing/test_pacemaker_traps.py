@@ -81,6 +81,9 @@ TRAPS = {
     "order after a disabled member": Trap(
         group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A"
     ),
+    "order before a disabled member": Trap(
+        group("G", A, DISABLED_B) + C, order("A", "C"), NONE, "A C", "C down: fails-with ignored"
+    ),
     "apart stops the survivor": Trap(
         A + B, colocation("A", "B", "-INFINITY") + SPLIT, LOSS, "B@n2", "A runs: apart; B down: apart"
     ),

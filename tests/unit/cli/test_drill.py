@@ -58,3 +58,11 @@ def test_stopped_service_is_refused(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", "stopped")})
     with cluster.run_master():
         assert f"needs {WEB} running" in cluster.run_refused("drill", WEB)
+
+
+def test_group_without_a_required_member_is_refused(cluster: FakeCluster) -> None:
+    with cluster.run_master():
+        cluster.run_ok("add", "group:shop", "--members", "unit:a,unit:b", "--wait", "0")
+        cluster.run_ok("start", "group:shop", "--wait", "9")
+        cluster.run_ok("stop", "group:shop", "--member", "b")
+        assert "needs group:shop running" in cluster.run_refused("drill", "group:shop", "--timeout", "0")

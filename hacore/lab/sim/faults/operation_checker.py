@@ -206,6 +206,7 @@ class DependencyWatch:
             is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
             if (
                 is_restart_due
+                or resources[required].is_partly_stopped
                 or record.state in {"request_stop", "relocate"}
                 or not self._operator.find_nodes(required)
             ):
@@ -389,8 +390,10 @@ class OperationChecker:
     def _is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
         if view.services[sid].requested != "started" or self.operator.find_nodes(sid):
             return False
-        if not all(map(self.operator.is_running, WrittenRules(view.snapshot).list_prerequisites(sid))):
-            return False
+        for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
+            resource = view.resources.get(earlier)
+            if not self.operator.is_running(earlier) or (resource and resource.is_partly_stopped):
+                return False
         return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
