@@ -442,7 +442,9 @@ class ClusterView:
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
             part_ids = resource.part_ids() if resource else ()
-            members = [_build_part(part, exits[member_key(sid, part)], record, outcome, parts) for part in part_ids]
+            is_in_doubt = bool(part_ids) and outcome == "success" and _is_success_in_doubt(snapshot, sid, record, lrm)
+            report = (None, {}) if is_in_doubt else (outcome, parts)
+            members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
             services[sid] = ServiceStatus(
                 state=record.state or None,
                 node=record.node,
@@ -557,11 +559,14 @@ def is_reported_running(snapshot: Snapshot, status: Status, sid: str, lrm: LrmSt
     record = status.services.get(sid)
     if record is None or not record.running or not has_current_report(snapshot, status, record.node):
         return False
+    return lrm.results.get(record.request_id) == "success" and not _is_success_in_doubt(snapshot, sid, record, lrm)
+
+
+def _is_success_in_doubt(snapshot: Snapshot, sid: str, record: ServiceRecord, lrm: LrmStatus) -> bool:
+    """Whether the service may have ended since its last check, without a new result."""
     if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
-        return False
-    if lrm.is_paused(sid):
-        return False
-    return lrm.results.get(record.request_id) == "success" and sid not in HANGS_REPORT.read(snapshot, record.node)
+        return True
+    return lrm.is_paused(sid) or sid in HANGS_REPORT.read(snapshot, record.node)
 
 
 def timing_or_default(snapshot: Snapshot) -> Timing:

@@ -65,6 +65,12 @@ def test_health_of_an_optional_member_neither_delays_nor_stops_the_others(cluste
     assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
 
 
+def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown(cluster: GroupCluster) -> None:
+    cluster.sim.shut_down("n2", "shutdown")
+    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(GROUP))
+    assert "running" not in [member.state for member in cluster.show(GROUP).members]
+
+
 def test_stop_of_a_member_survives_a_killed_lrm_and_a_failover(cluster: GroupCluster) -> None:
     cluster.change(GROUP, stopped_members=["disk"], health=QUICK_CHECK)
     cluster.wait_for_states("running stopped stopped")
