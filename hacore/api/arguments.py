@@ -30,9 +30,11 @@ def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
     """Raise NotFoundError if ``sid`` is no service, but the member of a group."""
     for group, resource in configured.items():
         if sid not in configured and sid in resource.part_ids():
+            name = sid.partition(":")[2]
             raise NotFoundError(
-                f"{sid} is a member of {group}; name the group instead, or change the member with "
-                f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"
+                f"{sid} is a member of {group}; name the group instead. For the member alone, run "
+                f"`hacore stop {group} --member {name}` (or start, restart), or "
+                f"`hacore set {group} --set {name}.KEY=VALUE`"
             )
 
 

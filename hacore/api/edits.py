@@ -76,6 +76,7 @@ from hacore.explain.conditions import Condition, WarningCode, find_conditions, f
 from hacore.linux.clock import time_of_day_s
 from hacore.manager.admission import apply_admitted
 from hacore.manager.dry_run import UNSTABLE_STATES, Plan, check_stable
+from hacore.manager.start_order import find_dependents, start_orders_of
 from hacore.protocol.requests import JSON, Snapshot
 
 CHECK_TIMEOUT_S = 10.0
@@ -119,9 +120,10 @@ class Applied(Operation):
         old, new = self._revision.old.services, self._revision.new.services
         requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
         members = (
-            member_key(sid, name)
+            restarted
             for sid in new.keys() & old.keys()
             for name, _ in new[sid].member_restarts.items() - old[sid].member_restarts.items()
+            for restarted in _list_restarted_with(view, sid, name)
         )
         return (*(sid for sid in requested if _is_outdated(view, sid, new[sid])), *members)
 
@@ -622,6 +624,18 @@ def _require_enabled(sid: str, resource: Resource, name: str) -> None:
             raise RefusedError(
                 f"{part} cannot run while {stopped} is stopped; run `hacore start {sid} --member {stopped}`"
             )
+
+
+def _list_restarted_with(view: ClusterView, sid: str, name: str) -> Iterator[str]:
+    """Yield the member, and unless it is optional, the later members and the services that require the group."""
+    resource = view.resources[sid]
+    affected = assign_roles(resource.part_ids(), resource.optional_members, [name]).disabled
+    for member in view.services[sid].members:
+        if member.id in affected and member.requested != "stopped":
+            yield member_key(sid, member.name)
+    if name not in resource.optional_members:
+        dependents = find_dependents([rule for rule in start_orders_of(view.snapshot) if rule.restart]).get(sid, ())
+        yield from (other for other, service in view.services.items() if other in dependents and service.running)
 
 
 def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:

@@ -34,6 +34,12 @@ def add_group_members(
         sid, name = sid.removesuffix(".service"), name.removesuffix(".service").removesuffix(".timer")
     if describe_service(sid, {}).can_migrate:
         raise ArgumentError(f"--ip and --disk would belong to the host of {sid}; configure them in the guest instead")
+    if "." in name:
+        example = f"{kind}:{name.replace('.', '-')}"
+        if kind == "unit":
+            unit = sid.partition(":")[2] if sid.endswith(".timer") else f"{name}.service"
+            example += f" --set unit={unit}"
+        raise ArgumentError(f"with --ip or --disk, the name of {sid} cannot contain a dot; add it as `{example}`")
     given = convert_argument("settings", options.get("settings", {}), dict[str, JSON])
     added: dict[str, JSON] = {}
     # Addresses come first and so are removed last: clients then learn of a shutdown instead of waiting for a timeout.

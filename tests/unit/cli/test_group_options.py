@@ -85,6 +85,7 @@ def test_order_of_members(cluster: FakeCluster, words: str, members: str) -> Non
         ("unit:a --disk /dev/sdz", 2, "is not DEVICE:/DIRECTORY"),
         ("unit:a --disk /dev/sdz://", 2, "is not DEVICE:/DIRECTORY"),
         ("unit:a --disk /dev/missing:/srv", 1, "--set a-disk.parameters.fstype=TYPE"),
+        (f"unit:php8.2-fpm {IP}", 2, "`unit:php8-2-fpm --set unit=php8.2-fpm.service`"),
         (f"vm:100 {IP}", 2, "configure them in the guest"),
         ("unit:a --set job=b.service", 1, "only a timer has a 'job'"),
         ("unit:a@.timer", 1, "is a template"),

@@ -1,5 +1,7 @@
 """The commands for groups and start order."""
 
+from pathlib import Path
+
 import pytest
 
 from hacore.documents.schema import RESOURCES, RULES, STATUS, lrm_key
@@ -61,10 +63,25 @@ def test_requests_for_one_member(cluster: FakeCluster) -> None:
     assert not [key for key in cluster.value(RESOURCES)["group:shop"] if "member" in key]
 
 
+def test_previews_name_all_that_goes_down_with_a_member(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.run_ok(*ADD, "--members", "unit:a,unit:b,unit:c", "--optional-members", "c")
+    cluster.run_ok("add", "unit:app", "--wait", "0")
+    cluster.run_ok("rules", "add", "needs", "unit:app", "--requires", "group:shop")
+    with cluster.run_master():
+        cluster.run_ok("start", "unit:app", "--wait", "9")
+    for verb in ("stop", "restart"):
+        assert "unit:app" in cluster.run_ok(verb, "group:shop", "--member", "b", "--dry-run")
+        assert "unit:app" not in cluster.run_ok(verb, "group:shop", "--member", "c", "--dry-run")
+    assert "group:shop/c" in cluster.run_ok("restart", "group:shop", "--member", "b", "--dry-run")
+    cluster.run_ok("stop", "group:shop", "--member", "b")
+    (file := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
+    assert "1 of 2 started services survive" in cluster.run("plan", "failures", str(file)).stdout
+
+
 def test_member_is_no_service(cluster: FakeCluster) -> None:
     cluster.run_ok(*SHOP)
     assert "group:shop manages" in cluster.run_refused("add", "proc:app", "--node", "node2", "--command", "true")
-    assert "is a member of group:shop" in cluster.run_refused("restart", "proc:app")
+    assert "group:shop --member app`" in cluster.run_refused("restart", "proc:app")
     assert "is a member of group:shop" in cluster.run_refused("rules", "add", "r", "proc:web", "--after", "proc:app")
 
 
