@@ -114,7 +114,7 @@ def is_ready(health: Mapping[str, Health]) -> bool:
 
 def lacks_required_member(resource: Resource, health: Mapping[str, Health]) -> bool:
     """Whether the node has stopped a required member for an operator, or has tried to."""
-    detached = (part.partition(":")[2] for part, state in health.items() if state.is_detached)
+    detached = (part.partition(":")[2] for part, it in health.items() if it.is_detached and it.state != WAITING)
     return any(name not in resource.optional_members for name in detached)
 
 

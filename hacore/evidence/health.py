@@ -136,6 +136,11 @@ class HealthTracker:
                 self.monitors.setdefault(job.sid, {})[part] = monitor
         return judged
 
+    def record_new_parts(self, sid: str, parts: Collection[str]) -> None:
+        """Add to the last assessment the parts that wait for the group's restart, which would else seem to run."""
+        if parts and sid in self._found:
+            self._found[sid] = self._found[sid] | dict.fromkeys(parts, Health("waiting", is_detached=True))
+
     def report(self, sid: str) -> dict[str, Health]:
         """Return the state of each part, except those that run without a check."""
         monitors = self.monitors.get(sid, {}).copy()

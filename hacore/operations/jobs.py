@@ -211,8 +211,12 @@ class JobOperations:
                 subject = self._sid if part == WHOLE else part
                 problem = ServiceError(f"{subject}: health check failed: {health.reason}")
                 self._host.report_problem(self._sid, problem)
-        # After a change, a former part may belong to another service.
-        return judged if self._is_current(config) else replace(judged, is_repairable=False)
+        if self._is_current(config):
+            return judged
+        with suppress(ServiceError):
+            if (changed := self._open(job.config)).is_group:
+                self._health.record_new_parts(self._sid, [part for part in changed.part_ids if part not in parts])
+        return replace(judged, is_repairable=False)  # a former part may belong to another service
 
     def _add_repair(self, config: Config, found: GroupJudgement, judged: Observation) -> Observation:
         """Observe the group as repairable if its core has not failed, and a detached part must stop or start."""

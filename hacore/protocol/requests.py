@@ -389,7 +389,7 @@ class Health:
     """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
     reason: str = ""
     is_detached: bool = False
-    """Whether the member is optional or stopped by an operator. It has further states: see hacore.documents.checks."""
+    """Whether the member is optional, stopped by an operator, or new. For its states, see hacore.documents.checks."""
 
 
 PACKAGE_UPGRADE = "package upgrade"

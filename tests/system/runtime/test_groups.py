@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from hacore.documents.checks import is_usable
+from hacore.documents.schema import Resource
 from hacore.drivers.services import Config, join_config, split_config
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_cgroups
@@ -332,6 +334,13 @@ def test_optional_member_whose_agent_rejects_its_settings_blocks_no_move(node: N
         node.write(f"{action}-extra", 6)
     assert run_with_extra(node, "started") == ("success", "failed")
     assert (run_with_extra(node, "relocate"), node.running()) == (("success", ""), set())
+
+
+def test_new_member_is_reported_as_waiting_and_keeps_no_dependent_down(node: Node) -> None:
+    node.run("started", make_group("ip", "db"))
+    outcome = node.run("watch")
+    assert (outcome.code, outcome.health["ocf:disk"].state, node.calls()) == ("success", "waiting", "")
+    assert is_usable(Resource("node1"), outcome.health)
 
 
 def test_former_optional_member_is_never_started_again(node: Node) -> None:
