@@ -65,7 +65,9 @@ class CibServices:
             self.scores[found.primitive, found.node].append(found.score)
         self.allowed = self._find_allowed_nodes()
         """By part: the nodes on which Pacemaker may run it."""
-        self._needs = self._reach(self._list_edges(Bond.WITH, Bond.REQUIRES))
+        self._restart_edges = {*self._list_edges(Bond.REQUIRES)} - {*self._list_edges(Bond.AFTER)}
+        """In Pacemaker, an asymmetrical order overrides a symmetrical one between the same resources."""
+        self._needs = self._reach([*self._list_edges(Bond.WITH), *self._restart_edges])
         self._awaited = self._reach(self._list_edges(*NEEDS))
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}
         self.stopped = {each for each in self.parts if self._awaited[each] & self._off}
@@ -236,7 +238,7 @@ class CibServices:
             elif member in required and member.threshold != limit:
                 texts["crash-limit"] = f"it shares the lowest migration-threshold of its group, {limit}"
             if 0 < member.threshold < INFINITY:
-                texts["retries"] = "its migration-threshold bans no node for ever; on the last one, its service restarts"
+                texts["retries"] = "its migration-threshold bans no node: if none is free, the service restarts"
             if member.fences_if_stuck and not options["fence_if_stuck"]:
                 texts["on-fail"] = "its failed stop does not fence the node, because that of another member must not"
             if member in required and not member.is_critical and len(self.companions[member]) > 1:
@@ -289,7 +291,7 @@ class CibServices:
         restarts = self._reach([*chains, *widen(Bond.REQUIRES)])
         stops = self._reach([*chains, *ends.values(), *widen(Bond.REQUIRES)])
         waits = self._reach([*chains, *ends.values(), *widen(*ORDERS)])
-        restarted, awaited = self._reach(self._list_edges(Bond.REQUIRES)), self._awaited
+        restarted, awaited = self._reach(self._restart_edges), self._awaited
         for service in self.services:
             more, fewer = {}, {}
             for part in service.members:

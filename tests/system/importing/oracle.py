@@ -194,7 +194,8 @@ class Comparison:
         ours, theirs = self.run_hacore(fault), self.ask_pacemaker(fault)
         found = set()
         if ours.nodes != theirs.nodes and fault.kind != "broken":
-            bans = [location(name, node) for name, used in ours.nodes.items() for node in self.nodes if node != used]
+            names = ours.nodes | theirs.nodes
+            bans = [location(name, node) for name in names for node in self.nodes if node != ours.nodes.get(name)]
             allowed = self.ask_pacemaker(fault, *bans).nodes
             found |= {Deviation("forbidden node", it) for it in ours.nodes if it in theirs.nodes and it not in allowed}
             # All scores are multiples of 50, so these only break ties.
@@ -235,6 +236,9 @@ class Comparison:
         survivors = {name for name, node in self.booted.nodes.items() if fault.target not in {name, node}}
         is_displaced = any(theirs.nodes.get(it) != self.booted.nodes[it] for it in survivors & {*remark.services})
         lacks_node = is_displaced or not theirs.nodes.keys() >= {*remark.services}
+        is_cornered = is_cause_down or any(
+            it.code == "apart" and fault.target in it.services for it in self.result.remarks
+        )
         predictions = {
             "fails-with": {"down": is_cause_down},
             "optional-order": {"down": is_cause_down},
@@ -243,7 +247,7 @@ class Comparison:
             "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
             "failback": {"worse node": fault.kind == "return"},
             "crash-limit": {"worse node": has_cause_crashed, "restarted": has_cause_crashed},
-            "retries": dict.fromkeys(("runs", "restarted"), has_cause_crashed and is_cause_down),
+            "retries": dict.fromkeys(("runs", "restarted", "forbidden node"), has_cause_crashed and is_cornered),
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},
             "negative-score": {"down": True, "runs": True, "worse node": True},
