@@ -237,7 +237,7 @@ class Comparison:
         is_displaced = any(theirs.nodes.get(it) != self.booted.nodes[it] for it in survivors & {*remark.services})
         lacks_node = is_displaced or not theirs.nodes.keys() >= {*remark.services}
         is_cornered = is_cause_down or any(
-            it.code == "apart" and fault.target in it.services for it in self.result.remarks
+            it.code in {"apart", "shared-ban"} and fault.target in it.services for it in self.result.remarks
         )
         predictions = {
             "fails-with": {"down": is_cause_down},

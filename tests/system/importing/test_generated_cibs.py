@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import HealthCheck, Phase, event, given, note, settings
+from hypothesis import HealthCheck, Phase, assume, event, given, note, settings
 from hypothesis import strategies as st
 
 from tests.support.cibs import colocation, dummy, group, location, make_cib, meta, order, resource_set, xml
@@ -69,6 +69,7 @@ def cibs(draw: st.DrawFn) -> str:
 def test_every_deviation_from_pacemaker_is_stated(cib: str) -> None:
     comparison = Comparison(cib)
     note(comparison.result.render())
+    assume(all(remark.code != "conflict" for remark in comparison.result.remarks))  # Pacemaker may never settle then
     for fault in comparison.list_faults():
         for deviation, codes in comparison.explain(fault).items():
             assert codes, f"after {fault}: {deviation}"
