@@ -68,12 +68,14 @@ from hacore.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.drivers.fence_agents import AgentMetadata, identify_target
 from hacore.drivers.services.local_host import open_service
 from hacore.errors import ArgumentError, InvalidInputError, RefusedError
+from hacore.evidence.units import is_timer
 from hacore.explain.conditions import Condition, WarningCode
 from hacore.explain.findings import refuse_failures
 from hacore.linux.clock import now_s
 from hacore.manager.dry_run import Plan, assign_first_nodes, check_change, plan, with_documents
 from hacore.operations.driver import ServiceError
 from hacore.operations.service import Service
+from hacore.protocol.locks import EXTENDS_LEASES, SEES_TIMERS, heartbeat_key
 from hacore.protocol.requests import JSON, Snapshot
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED)
@@ -445,6 +447,34 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
                 refuse_group_member(new.services, sid)
     if new.services != old.services:
         check_change(snapshot, revision.result, describe_service)
+        _check_timers_are_seen(revision)
+
+
+def _check_timers_are_seen(revision: Revision) -> None:
+    """Raise RefusedError if a timer comes under management while a node has version 0.1.0.
+
+    Such a node reports an active timer as absent, and as the master admits a group's new timer without a search.
+    """
+    outdated = [node for node in members_of(revision.snapshot) if _overlooks_timers(revision.snapshot, node)]
+    if outdated and (timers := _list_timers(revision.new) - _list_timers(revision.old)):
+        raise RefusedError(
+            f"{min(timers)} could run twice, because version 0.1.0 does not see timers; nothing was changed; "
+            f"upgrade hacore on {', '.join(outdated)} first"
+        )
+
+
+def _overlooks_timers(snapshot: Snapshot, node: str) -> bool:
+    heartbeat = snapshot[heartbeat_key(node)].value
+    return isinstance(heartbeat, dict) and EXTENDS_LEASES in heartbeat and SEES_TIMERS not in heartbeat
+
+
+def _list_timers(configuration: Configuration) -> set[str]:
+    """Return the timers that are managed. Uses that name a service, such as ``proc:egg.timer``, are no units."""
+    timers: set[str] = set()
+    for sid, resource in _list_managed(configuration.services).items():
+        uses = {*describe_service(sid, resource.config).uses} - {sid, *resource.part_ids()}
+        timers.update(filter(is_timer, uses))
+    return timers
 
 
 def check_rules_are_followed(revision: Revision, locate: Locator = _without_place) -> None:
