@@ -25,6 +25,7 @@ jobs:
       HACORE_TEST_STRICT: "1"
     steps:
       - uses: actions/checkout@v5
+        with: { fetch-depth: 0 } # a test builds the last release
       - if: matrix.target == 'test-long'
         uses: actions/setup-go@v6
         with: { go-version: stable, cache: false }

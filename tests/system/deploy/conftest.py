@@ -1,7 +1,6 @@
 """The package, and machines on which to install it."""
 
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.systemd_machine import ROOT
-from tests.system.deploy.machines import DeployedCluster
+from tests.system.deploy.machines import DeployedCluster, build_package
 
 
 @pytest.fixture(scope="session")
@@ -17,9 +16,7 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The Debian package of this checkout, built in a copy of it."""
     copy = tmp_path_factory.mktemp("package") / "checkout"
     shutil.copytree(ROOT, copy, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
-    subprocess.run(["env", "--unset=DPKG_ADMINDIR", "make", "deb"], cwd=copy, check=True)
-    (built,) = copy.glob("dist/*.deb")
-    return built
+    return build_package(copy)
 
 
 @pytest.fixture

@@ -81,6 +81,13 @@ main()
 """Runs hacore, and ends it just after its Nth written file, program or request to etcd, or else before the doctor."""
 
 
+def build_package(sources: Path) -> Path:
+    """Build the Debian package in a copy of the sources, and return its file."""
+    subprocess.run(["env", "--unset=DPKG_ADMINDIR", "make", "deb"], cwd=sources, check=True)
+    (built,) = sources.glob("dist/*.deb")
+    return built
+
+
 def read_steps(page: Path) -> list[tuple[str, list[str]]]:
     """Return the sections whose headings name machines."""
     return [(title, blocks) for title, blocks in read_sections(page) if re.search(r", on [a-z ]+$", title)]
