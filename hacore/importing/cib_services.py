@@ -301,6 +301,16 @@ class CibServices:
             self._state(service, "fails-with", more)
             self._state(service, "runs-without", fewer)
 
+    def compare_colocations(self) -> None:
+        """State where hacore keeps resources together that Pacemaker places independently."""
+        primaries = self._reach(edge for edge in self._list_edges(Bond.WITH) if edge[1].is_part)
+        for part in self.parts:
+            roots = [each for each in primaries[part] if primaries[each] == {each}]
+            if len(roots) > 1:
+                text = f"hacore keeps {join_ids(roots)} together for it; Pacemaker may separate these, and stop it"
+                entry, affected = self.service_of[part].entry, list_ids(self.companions[part])
+                self._cib.result.differ(part.element.origin, entry, "joined", text, affected, causes=list_ids(roots))
+
     def _state(self, service: ImportedService, code: str, causes_by_part: Mapping[Primitive, set[Primitive]]) -> None:
         causes = {cause for found in causes_by_part.values() for cause in found if cause.is_part}
         if parts := [part for part, found in causes_by_part.items() if found & causes]:

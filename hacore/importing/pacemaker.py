@@ -72,6 +72,7 @@ def translate_cib(path: Path, content: bytes) -> Translation:
     services = CibServices(cib, resources.primitives, constraints, _find_running(cib, resources.primitives))
     CibRules(cib, constraints, services).write()
     services.compare_dependencies()
+    services.compare_colocations()
     translate_fencing(cib, resources.primitives)
     if len(result.nodes) == PAIR_SIZE and len(result.fence_devices) < PAIR_SIZE:
         text = "two nodes need a fence device each (docs/howto/two-machines.md), or a witness in store_members"

@@ -168,6 +168,11 @@ class Comparison:
         self.result = translate(self.booted.cib)
 
     def list_faults(self) -> list[Fault]:
+        """Return the faults. If hacore moves a resource as it takes over, only that is compared: no fault is alike."""
+        if any(
+            self.booted.nodes.get(name, node) != node for name, node in self.run_hacore(Fault("none")).nodes.items()
+        ):
+            return [Fault("none")]
         used = sorted(set(self.booted.nodes.values()))
         faults = [Fault("none"), *(Fault("node", node) for node in self.nodes), *(Fault("return", it) for it in used)]
         return faults + [fault for it in self.booted.nodes for fault in (Fault("crash", it), Fault("broken", it))]
@@ -251,6 +256,7 @@ class Comparison:
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},
             "negative-score": {"down": True, "runs": True, "worse node": True},
+            "joined": {"runs": len({theirs.nodes.get(it) for it in causes}) > 1, "worse node": True},
             "ignored": {"down": True},
         }
         return predictions.get(remark.code, {}).get(deviation.kind, False)

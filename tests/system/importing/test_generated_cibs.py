@@ -11,7 +11,7 @@ from tests.system.importing.oracle import Comparison
 
 pytestmark = needs("crm_simulate")
 
-EXAMPLES = 2 if settings().derandomize else 40
+EXAMPLES = 3 if settings().derandomize else 40
 
 
 def rarely(*values: object) -> st.SearchStrategy[object]:
