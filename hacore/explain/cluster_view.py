@@ -398,6 +398,14 @@ class ClusterView:
         return [node for node in members_of(self.snapshot) if not self.is_online(node)]
 
     @cached_property
+    def unsearched_members(self) -> list[str]:
+        """The members that will not search for a new service. Before the first master, their heartbeats decide."""
+        if self.manager.nodes:
+            return self.absent_members
+        ages_s = {node: self._get_heartbeat_age_s(node) for node in self.absent_members}
+        return [node for node, age_s in ages_s.items() if age_s is None or age_s >= self.timing.offline_s]
+
+    @cached_property
     def silent_lock_holders(self) -> list[str]:
         """The nodes that may hold their lock without renewing it."""
         holders = [name for name, node in self.nodes.items() if node.lock.owner == name]

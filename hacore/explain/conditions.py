@@ -975,7 +975,7 @@ def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the advice for an operator who has just added or changed the service."""
-    if absent := view.absent_members:
+    if absent := view.unsearched_members:
         problem = f"not checked: {', '.join(absent)}, not online"
         yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, f"make sure that {sid} does not run there")
     if service.unmonitored == "no process":

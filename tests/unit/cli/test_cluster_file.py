@@ -12,6 +12,7 @@ import pytest
 
 from hacore.documents.schema import RULES, resources_of, status_of
 from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.linux.clock import time_of_day_s
 from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
 from tests.unit.cli.test_fencing import agents
@@ -136,7 +137,8 @@ def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -
 
 
 def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
-    assert "not checked: node1, node2, node3, not online" in cluster.run("apply", write(WEB)).stderr
+    cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
+    assert "not checked: node2, node3, not online" in cluster.run("apply", write(WEB)).stderr
     cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
     cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
     answer = cluster.run("apply", write(WEB), "--wait", "60")
