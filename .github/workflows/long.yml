@@ -34,6 +34,7 @@ jobs:
         run: |
           apt-get update -qq
           tools/test-packages.sh
+          tools/test-packages.sh deploy
           tools/test-packages.sh engines
           tools/test-packages.sh servers
           tools/test-packages.sh pacemaker
