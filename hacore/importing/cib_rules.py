@@ -98,12 +98,19 @@ class CibRules:
         elif bond is Bond.PREFERABLY_WITH:
             reason = f"its score only lets {dependent.id} prefer the node of {primary.id}, which hacore cannot express"
             self._result.refuse(element.origin, "preference", reason, "let both prefer one node, or keep them together")
+            disks = services.disks[primary] | (services.disks[dependent] & {dependent})
+            if disks:
+                reason = f"{dependent.id} and {primary.id} could run on two nodes, one without {join_ids(disks)}"
+                self._constraints.hold([dependent], reason)
         else:
             later, first = services.service_of[dependent].sid, services.service_of[primary].sid
             table = RULE_TABLES[bond] | {"resources": [later, first]}
             if table["type"] == "start-order":
                 table |= {"resources": [later], "after": [first]}
                 self._hold_if_blocked(relation)
+                if primary in services.disks[primary] - services.companions[dependent]:
+                    text = f"{later} may start on a node without {primary.id}; if it needs that disk, make one group"
+                    self._result.differ(element.origin, ("services", later), "disk", text, [dependent.id])
             restricted = [dependent] if bond in {*NEEDS, Bond.APART} else []
             entry = self._propose(element.id, _Proposal(table, [element], restricted))
             if bond in DIFFERENCES:
@@ -155,6 +162,9 @@ class CibRules:
         allowed = set(nodes).intersection(*filter(None, (services.allowed[part] for part in parts)))
         for each in found:
             self._result.accept(each.element.origin, owners[0].entry)
+            if each.element.id.startswith("drbd-fence-by-handler"):
+                text = f"DRBD will not lift this ban; remove it yourself when the disk of {each.node} is UpToDate"
+                self._result.differ(each.element.origin, owners[0].entry, "drbd", text, list_ids(parts))
             if -INFINITY < each.score < 0:
                 text = "a negative sum of scores forbids the node for good, unless the resource runs there now"
                 self._result.differ(each.element.origin, owners[0].entry, "negative-score", text, list_ids(parts))

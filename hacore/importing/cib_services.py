@@ -60,6 +60,9 @@ class CibServices:
         self.primitives, self.parts = primitives, [each for each in primitives if each.is_part]
         self.companions = self._connect(self._list_edges(Bond.WITH))
         """By primitive: itself, and all that must share its node."""
+        self._primaries = self._reach(self._list_edges(Bond.WITH))
+        self.disks = {each: {it for it in self._primaries[each] if it.agent in STORAGE_AGENTS} for each in self.parts}
+        """By part: the storage with which it is colocated, also through other resources. Storage includes itself."""
         self.scores: dict[tuple[Primitive, str], list[int]] = defaultdict(list)
         for found in constraints.scores:
             self.scores[found.primitive, found.node].append(found.score)
@@ -108,7 +111,7 @@ class CibServices:
             sums = self.sum_scores([primitive], node), self.sum_scores(self.companions[primitive], node)
             return is_there or max(sums) >= 0
 
-        primaries, nodes = self._reach(self._list_edges(Bond.WITH)), self._cib.result.nodes
+        primaries, nodes = self._primaries, self._cib.result.nodes
         own = {
             each: {node for node in nodes if is_allowed(each, node) and is_positive(each, node)} for each in self.parts
         }
@@ -120,7 +123,7 @@ class CibServices:
 
     def _form_groups(self) -> list[list[Primitive]]:
         orders = self._list_edges(*ORDERS)
-        storage = [edge for edge in self._list_edges(Bond.WITH) if edge[1].agent in STORAGE_AGENTS]
+        storage = [(part, disk) for part, disks in self.disks.items() for disk in disks]
         grouped = self._connect(edge for edge in (*orders, *storage) if edge[1] in self.companions[edge[0]])
         earlier, groups = self._reach(orders), []
         for later, first in orders:
@@ -132,10 +135,11 @@ class CibServices:
                     [primitive], f"{primitive.id} may be stacked, and several sites are out of scope"
                 )
         remaining = dict.fromkeys(self.parts)
+        up_to_storage = {each for _, disk in storage for each in earlier[disk]}
         while remaining:
             together = grouped[next(iter(remaining))]
-            waiting = [each for each in remaining if each in together]
-            waiting.sort(key=lambda each: (each in self.stopped, each.kind != "drbd", each.agent not in STORAGE_AGENTS))
+            waiting = sorted((each for each in remaining if each in together), key=lambda it: len(self._primaries[it]))
+            waiting.sort(key=lambda each: (each in self.stopped, each.kind != "drbd", each not in up_to_storage))
             members: list[Primitive] = []
             while waiting:
                 ready = (each for each in waiting if earlier[each].intersection(waiting) == {each})

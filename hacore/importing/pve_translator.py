@@ -19,7 +19,7 @@ from hacore.documents.rules import (
     compile_rules,
     drop_services,
 )
-from hacore.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, check_node, check_sid, dump
+from hacore.documents.schema import CLUSTER_SETTINGS, PAIR_SIZE, SERVICE_SETTINGS, check_node, check_sid, dump
 from hacore.drivers.services import validate
 from hacore.errors import HacoreError
 from hacore.importing.pve_files import (
@@ -109,6 +109,9 @@ class _SectionTranslator:
                 "Proxmox VE HA ignores for lack of nodes may be in force. Complete the list, or import /etc/pve"
             )
             result.differ(Origin("list of nodes", sections[0].origin.file, 1), ("nodes",), "nodes_unknown", text)
+        if len(self._files.nodes) == PAIR_SIZE:
+            text = "hacore uses no QDevice: two nodes need a witness in store_members, or a fence device each"
+            result.differ(next(iter(self._files.nodes.values())), ("nodes",), "two_nodes", text)
         result.nodes.sort()
         return result
 

@@ -161,7 +161,10 @@ class Translation:
 def _may_be_secret(name: str, value: str) -> bool:
     """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
     is_suspect = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE) and not value.startswith("/")
-    return bool(is_suspect) or value in {CIBSECRET, MASK} or is_secret(name, value) or has_inline_secret(value)
+    has_cifs_login = re.search(r"\buser(name)?=[^,%]*%", value)
+    if is_suspect or has_cifs_login:
+        return True
+    return value in {CIBSECRET, MASK} or is_secret(name, value) or has_inline_secret(value)
 
 
 def _render_remark(remark: Remark) -> list[str]:

@@ -38,6 +38,7 @@ from tests.support.cibs import (
 from tests.support.needs import needs
 
 A, B, C = map(dummy, "ABC")
+DISK = primitive("D", "ocf:test:Filesystem")
 ON_TUESDAY = xml("rule", xml("date_expression", xml("date_spec", weekdays=2), operation="date_spec"), score="-INFINITY")
 RICH = make_cib(
     xml(
@@ -165,6 +166,7 @@ def test_damaged_cib_gives_an_error_or_a_valid_file(data: st.DataObject) -> None
 
 def test_no_password_is_printed(tmp_path: Path) -> None:
     secrets = {"passwd": "hunter2", "bindpw": "hunter2", "options": "user=a,password=hunter2", "url": "a://b:hunter2@c"}
+    secrets["cifs"] = "rw,username=a%hunter2"
     resources = (
         primitive("db", "ocf:test:Db", meta(token="hunter2"), **secrets, hidden="lrm://", password_file="/etc/pw")
         + clone("all", primitive("other", **secrets))
@@ -187,9 +189,26 @@ def test_alerts_roles_and_standby_are_refused() -> None:
 
 
 def test_a_server_joins_the_group_of_its_disk_without_an_order() -> None:
-    result = translate(make_cib(A + primitive("fs", "ocf:test:Filesystem"), colocation("A", "fs")))
-    assert result.services["group:A"]["config"]["members"] == ["ocf:fs", "ocf:A"]
-    assert "also restarts A after a crash of fs" in result.render()
+    result = translate(make_cib(A + DISK, colocation("A", "D")))
+    assert result.services["group:A"]["config"]["members"] == ["ocf:D", "ocf:A"]
+    assert "also restarts A after a crash of D" in result.render()
+
+
+@pytest.mark.parametrize(("members", "names"), [(DISK + B, "DBA"), (B + DISK, "BDA")], ids=range(2))
+def test_a_server_starts_after_the_group_that_has_its_disk(members: str, names: str) -> None:
+    result = translate(make_cib(A + group("G", members), colocation("A", "G")))
+    assert result.services["group:G"]["config"]["members"] == [f"ocf:{name}" for name in names]
+
+
+def test_an_order_after_a_disk_without_a_colocation_is_stated() -> None:
+    assert "ocf:A may start on a node without D" in translate(make_cib(A + DISK, order("D", "A"))).render()
+
+
+def test_the_ban_of_an_outdated_replica_is_kept_and_stated() -> None:
+    rule = xml("rule", xml("expression", attribute="#uname", operation="ne", value="n1"), score="-INFINITY")
+    result = translate(make_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2))
+    assert result.rules["r0-bans"]["nodes"] == ["n2"]
+    assert "DRBD will not lift this ban" in result.render()
 
 
 def test_no_name_ends_a_comment() -> None:
@@ -215,8 +234,11 @@ def test_no_name_ends_a_comment() -> None:
         (A + B, colocation("A", "B") + colocation("A", "B", "-INFINITY"), "AB"),
         (A + dummy("B", is_managed="false"), order("B", "A"), "AB"),
         (primitive("A", "systemd:nfs") + primitive("B", "systemd:nfs"), "", "AB"),
+        (A + DISK, colocation("A", "D", 1000) + order("D", "A"), "A"),
+        (A + DISK, colocation("D", "A", 1000) + order("D", "A"), "AD"),
+        (A + B, colocation("A", "B", 1000) + order("B", "A"), ""),
     ],
-    ids=range(15),
+    ids=range(18),
 )
 def test_service_is_ignored_if_it_cannot_run_safely(resources: str, constraints: str, ignored: str) -> None:
     assert list_ignored(translate(make_cib(resources + C, constraints))) == set(ignored)

@@ -121,6 +121,11 @@ def test_guest_on_two_nodes_gets_none_unless_one_has_left(pve: PveDirectory) -> 
     assert (result.nodes, result.services["vm:100"], list_findings(result)) == (NODES, {"node": "node1"}, [])
 
 
+def test_two_nodes_are_a_stated_difference(pve: PveDirectory) -> None:
+    pve.write("corosync.conf", "node {\n name: node1\n}\nnode {\n name: node2\n}\n")
+    assert list_findings(pve.translate()) == ["different two_nodes: node node1"]
+
+
 def test_obstacles_to_a_start_are_stated(pve: PveDirectory) -> None:
     pve.write("nodes/node1/qemu-server/100.conf", "onboot: 1\n")
     pve.write("nodes/node1/qemu-server/101.conf", "onboot: 0\n\n[snapshot]\nonboot: 1\n")
