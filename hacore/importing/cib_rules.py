@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from functools import partial
 from itertools import combinations
 from typing import NamedTuple
 
@@ -11,7 +12,7 @@ import msgspec
 from hacore.documents.rules import Rule, compile_rules
 from hacore.documents.schema import MEMBERS, RULES, Resource
 from hacore.drivers.services.registry import describe_service
-from hacore.importing.cib_constraints import NEEDS, Bond, CibConstraints, CibRelation
+from hacore.importing.cib_constraints import NEEDS, Bond, CibConstraints, CibRelation, NodeScore
 from hacore.importing.cib_document import INFINITY, Cib, CibElement, add_scores, choose_name, clean_name
 from hacore.importing.cib_resources import Primitive
 from hacore.importing.cib_services import CibServices, ImportedService, join_ids, list_ids
@@ -161,13 +162,7 @@ class CibRules:
         sids, name = [owner.sid for owner in owners], owners[0].sid.partition(":")[2]
         allowed = set(nodes).intersection(*filter(None, (services.allowed[part] for part in parts)))
         for each in found:
-            self._result.accept(each.element.origin, owners[0].entry)
-            if each.element.id.startswith("drbd-fence-by-handler"):
-                text = f"DRBD will not lift this ban; remove it yourself when the disk of {each.node} is UpToDate"
-                self._result.differ(each.element.origin, owners[0].entry, "drbd", text, list_ids(parts))
-            if -INFINITY < each.score < 0:
-                text = "a negative sum of scores forbids the node for good, unless the resource runs there now"
-                self._result.differ(each.element.origin, owners[0].entry, "negative-score", text, list_ids(parts))
+            self._judge_score(each, allowed)
         if not allowed:
             self._constraints.hold(parts, f"no node is allowed for all of {join_ids(parts)}")
             return
@@ -185,6 +180,18 @@ class CibRules:
             table = {"type": "node-affinity", "resources": sids, "nodes": preferred}
             self._propose(f"{name}-nodes", _Proposal(table, [each.element for each in found if each.score > 0], []))
             self._set_failback(parts, owners, sorted(set(totals.values())))
+
+    def _judge_score(self, found: NodeScore, allowed: set[str]) -> None:
+        element, primitive, node, score = found
+        entry, affected = self._services.service_of[primitive].entry, list_ids(self._services.companions[primitive])
+        differ = partial(self._result.differ, element.origin, entry, services=affected, causes=[node])
+        self._result.accept(element.origin, entry)
+        if element.id.startswith("drbd-fence-by-handler"):
+            differ("drbd", f"DRBD will not lift this ban; remove it yourself when the disk of {node} is UpToDate")
+        elif -INFINITY < score < 0 and node in allowed:
+            differ("outweighed", f"{node} stays allowed, because other scores or stickiness outweigh this one now")
+        elif -INFINITY < score < 0:
+            differ("negative-score", f"{node} is forbidden for good; in Pacemaker, other scores may outweigh this one")
 
     def _set_failback(self, parts: list[Primitive], owners: list[ImportedService], totals: list[int]) -> None:
         """Compare the differences between the nodes' scores with the stickiness, which adds up."""

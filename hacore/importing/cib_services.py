@@ -68,8 +68,10 @@ class CibServices:
             self.scores[found.primitive, found.node].append(found.score)
         self.allowed = self._find_allowed_nodes()
         """By part: the nodes on which Pacemaker may run it."""
-        self._restart_edges = {*self._list_edges(Bond.REQUIRES)} - {*self._list_edges(Bond.AFTER)}
-        """In Pacemaker, an asymmetrical order overrides a symmetrical one between the same resources."""
+        self._restart_edges = {*self._list_edges(Bond.REQUIRES)} - {
+            *self._list_edges(Bond.AFTER, Bond.PREFERABLY_AFTER)
+        }
+        """In Pacemaker, an asymmetrical or optional order can override a stricter one between the same resources."""
         self._needs = self._reach([*self._list_edges(Bond.WITH), *self._restart_edges])
         self._awaited = self._reach(self._list_edges(*NEEDS))
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}

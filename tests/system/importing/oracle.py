@@ -56,6 +56,7 @@ CAUSES: dict[Kind, tuple[Kind, ...]] = {
     "runs": ("runs",),
     "restarted": ("restarted", "worse node"),
     "not restarted": ("worse node",),
+    "forbidden node": ("forbidden node",),
 }
 """By deviation: those of an earlier resource in the start order from which it follows."""
 
@@ -166,6 +167,7 @@ class Comparison:
         self._cib, self._boot = cib, [f"--node-up={node}" for node in self.nodes]
         self.booted = run_pacemaker(cib, *self._boot)
         self.result = translate(self.booted.cib)
+        self.run_hacore = lru_cache(self._simulate)
 
     def list_faults(self) -> list[Fault]:
         """Return the faults. If hacore moves a resource as it takes over, only that is compared: no fault is alike."""
@@ -177,7 +179,7 @@ class Comparison:
         faults = [Fault("none"), *(Fault("node", node) for node in self.nodes), *(Fault("return", it) for it in used)]
         return faults + [fault for it in self.booted.nodes for fault in (Fault("crash", it), Fault("broken", it))]
 
-    def run_hacore(self, fault: Fault) -> Outcome:
+    def _simulate(self, fault: Fault) -> Outcome:
         timing = Timing(failback_delay_s=2) if fault.kind == "return" else Timing()
         with pytest.MonkeyPatch.context() as patch:
             return ImportedCluster(self.result, timing, patch).inject(fault)
@@ -227,8 +229,13 @@ class Comparison:
         for deviation in self.find_deviations(fault):
             remarks = [remark for remark in self.result.remarks if deviation.resource in remark.services]
             codes[deviation] = {remark.code for remark in remarks if self._predicts(remark, deviation, fault)}
+        for (kind, name), own in codes.items():
+            if fault.kind == "return" and kind in {"restarted", "not restarted"}:  # it was elsewhere during the loss
+                loss = self.explain(Fault("node", fault.target))
+                own.update(*(loss.get(Deviation(before, name), ()) for before in ("down", "runs", "worse node")))
+        earlier = self.ask_pacemaker(fault).earlier | self.booted.earlier
         for deviation, own in codes.items():
-            needed = self.booted.earlier.get(deviation.resource, ())
+            needed = earlier.get(deviation.resource, ())
             causes = [Deviation(kind, name) for name in needed for kind in CAUSES.get(deviation.kind, ())]
             codes[deviation] = own or {code for cause in causes for code in codes.get(cause, ())}
         return codes
@@ -237,6 +244,8 @@ class Comparison:
         theirs, causes = self.ask_pacemaker(fault), set(remark.causes)
         is_cause_down = not causes <= theirs.nodes.keys()
         uses_banned_node = theirs.nodes.get(deviation.resource) in causes
+        ours = self.run_hacore(fault)
+        is_node_used = any(outcome.nodes.get(it) in causes for outcome in (ours, theirs) for it in remark.services)
         has_cause_crashed = fault.kind == "crash" and fault.target in causes
         survivors = {name for name, node in self.booted.nodes.items() if fault.target not in {name, node}}
         is_displaced = any(theirs.nodes.get(it) != self.booted.nodes[it] for it in survivors & {*remark.services})
@@ -255,7 +264,8 @@ class Comparison:
             "retries": dict.fromkeys(("runs", "restarted", "forbidden node"), has_cause_crashed and is_cornered),
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},
-            "negative-score": {"down": True, "runs": True, "worse node": True},
+            "negative-score": dict.fromkeys(("down", "runs", "worse node"), is_node_used),
+            "outweighed": dict.fromkeys(("runs", "worse node", "forbidden node"), is_node_used),
             "joined": {"runs": len({theirs.nodes.get(it) for it in causes}) > 1, "worse node": True},
             "ignored": {"down": True},
         }

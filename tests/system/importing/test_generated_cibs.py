@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import HealthCheck, Phase, assume, event, given, note, settings
 from hypothesis import strategies as st
 
@@ -9,9 +10,7 @@ from tests.support.cibs import colocation, dummy, group, location, make_cib, met
 from tests.support.needs import needs
 from tests.system.importing.oracle import Comparison
 
-pytestmark = needs("crm_simulate")
-
-EXAMPLES = 3 if settings().derandomize else 40
+pytestmark = [needs("crm_simulate"), pytest.mark.slow]
 
 
 def rarely(*values: object) -> st.SearchStrategy[object]:
@@ -64,7 +63,7 @@ def cibs(draw: st.DrawFn) -> str:
     )
 
 
-@settings(max_examples=EXAMPLES, phases=[Phase.generate], suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=40, phases=[Phase.generate], suppress_health_check=[HealthCheck.too_slow])
 @given(cibs())
 def test_every_deviation_from_pacemaker_is_stated(cib: str) -> None:
     comparison = Comparison(cib)

@@ -61,6 +61,13 @@ TRAPS = {
     "colocation restarts nothing": Trap(A + B, A_WITH_B, Fault("crash", "B"), "A B"),
     "order is mandatory": Trap(A + B, order("B", "A"), Fault("broken", "B"), ""),
     "order restarts across nodes": Trap(A + B, order("B", "A") + SPLIT, Fault("crash", "B"), "A@n2 B@n1"),
+    "an optional order overrides a mandatory one": Trap(
+        A + B,
+        order("A", "B", kind="Optional") + order("A", "B"),
+        Fault("crash", "A"),
+        "A B",
+        "B restarted: restarts-with",
+    ),
     "one set depends forwards": Trap(A + B, colocate_sets(resource_set("A", "B")) + ban("B"), NONE, "A"),
     "two sets depend backwards": Trap(A + B, colocate_sets(*map(resource_set, "AB")) + ban("A"), NONE, "B"),
     "unordered set binds nothing": Trap(
@@ -98,10 +105,18 @@ TRAPS = {
         dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"
     ),
     "ids are kept": Trap(dummy("Web_Site.1"), "", NONE, "Web_Site.1"),
+    "a companion outweighs a negative score": Trap(
+        A + group("G", B, C),
+        colocation("C", "A") + location("A", "n2", 250) + location("B", "n2", -50),
+        NONE,
+        "A@n2 B@n1",
+        "B forbidden node: outweighed; B worse node: joined outweighed; C runs: joined outweighed",
+    ),
 }
+QUICK = ("order restarts across nodes", "one set depends forwards", "two sets depend backwards", "a member's ban")
 
 
-@pytest.mark.parametrize("name", TRAPS)
+@pytest.mark.parametrize("name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.slow) for it in TRAPS])
 def test_trap(name: str) -> None:
     trap = TRAPS[name]
     comparison = compare(trap.resources, trap.constraints)
@@ -113,6 +128,7 @@ def test_trap(name: str) -> None:
     assert "; ".join(deviations) == trap.deviations
 
 
+@pytest.mark.slow
 def test_opt_in_cluster_runs_resources_only_where_they_have_a_score() -> None:
     comparison = compare(A + B, location("A", "n1", 0), symmetric_cluster="false")
     assert comparison.booted.nodes == comparison.run_hacore(NONE).nodes == {"A": "n1"}
@@ -128,6 +144,7 @@ def test_ping_that_fails_everywhere_is_a_stated_difference() -> None:
     assert any("runs on if it fails everywhere" in remark.text for remark in comparison.result.remarks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("constraints", "fault", "kind"),
     [
