@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 from pathlib import Path
 
 from hacore.api.cluster import Cluster
@@ -17,12 +18,15 @@ from hacore.api.setup import (
     write_origin,
 )
 from hacore.api.setup.invitation import Invitation
-from hacore.api.store_access import read
+from hacore.api.store_access import connect_store, read
 from hacore.config.credentials import has_same_passwords, install_archive, install_authority
+from hacore.config.directory import POLL_INTERVAL_S
 from hacore.config.machine import CONFIG_NAME, load_config
 from hacore.config.template import format_witness_config, write_config
+from hacore.documents.node_reports import AUTHORITY_REPORT
+from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdAdmin, EtcdMember
-from hacore.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
 from hacore.explain.findings import refuse_failures
 from hacore.linux.peer_socket import find_addresses
 from hacore.runtime.etcd_member import (
@@ -44,6 +48,7 @@ from hacore.runtime.etcd_member import (
     put_data_aside,
 )
 
+REPORT_TIMEOUT_S = 25.0
 REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"
 
 
@@ -102,7 +107,18 @@ def join_cluster(
         for etcd_member in admin.list_members()
         if not etcd_member.is_learner or etcd_member.name == invitation.name
     ]
-    return summarise(directory, names) if is_witness else start_node(directory, names, report)
+    if is_witness:
+        return summarise(directory, names)
+    setup = start_node(directory, names, report)
+    # Until then, `hacore status` would advise the join that has just succeeded.
+    wait_until(lambda: _has_reported_authority(directory, invitation.name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
+    return setup
+
+
+def _has_reported_authority(directory: Path, node: str) -> bool:
+    with suppress(StoreError), connect_store(directory) as store:
+        return bool(read(store)[AUTHORITY_REPORT.key(node)].value)
+    return False
 
 
 def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool) -> None:
