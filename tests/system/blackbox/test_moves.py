@@ -10,6 +10,7 @@ from tests.system.blackbox.lab import LIMIT_S, TIMING, Lab
 pytestmark = pytest.mark.timeout(600)
 
 
+@pytest.mark.slow
 def test_failback_waits_until_the_service_can_start_again(lab: Lab) -> None:
     lab.start(Service("proc:db", "node2"), Service("proc:app", "node1", prefers_node=True, after="proc:db"))
     lab.power_off("node1")
@@ -24,6 +25,7 @@ def test_failback_waits_until_the_service_can_start_again(lab: Lab) -> None:
     lab.wait_until("proc:app has returned", lambda: lab.locate("proc:app") == "node1")
 
 
+@pytest.mark.slow
 def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
     lab.start(
         Service("proc:db", "node1", memory_percent=35),
@@ -39,6 +41,7 @@ def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
     assert "proc:app runs on" not in plan
 
 
+@pytest.mark.slow
 def test_reboot_does_not_end_the_maintenance(lab: Lab) -> None:
     lab.start(Service("proc:web", "node3"), Service("proc:pinned", "node3", is_pinned=True))
     lab.begin_maintenance("node3")

@@ -7,6 +7,8 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.needs import needs
 
@@ -27,6 +29,7 @@ def run_playbook(cluster: ProcessCluster, inventory: Path, *options: str) -> int
 
 
 @needs("ansible-playbook")
+@pytest.mark.slow
 def test_playbook_changes_the_cluster_once(tmp_path: Path) -> None:
     inventory = tmp_path / "inventory.ini"
     inventory.write_text(f"[hacore]\nlocalhost ansible_connection=local ansible_python_interpreter={sys.executable}\n")

@@ -17,6 +17,7 @@ from tests.support.store_locations import read_snapshot
 pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed]
 
 
+@pytest.mark.slow
 def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None:
     with closing(NamespaceCluster(tmp_path)) as cluster:
         cluster.start()

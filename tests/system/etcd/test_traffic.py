@@ -55,6 +55,7 @@ def test_unchanged_document_is_sent_once(member: EtcdMember, store: EtcdStore) -
     assert read_values(store) == {"large": LARGE, "new": 2, "newer": 3}
 
 
+@pytest.mark.slow
 def test_heartbeats_and_locks_are_not_sent_to_a_sleeping_daemon(member: EtcdMember, store: EtcdStore) -> None:
     since, before = wait_for_answer(store).revision, count_sent_bytes(member)
     assert not store.has_changed(since, Crm.wake_on)
@@ -65,6 +66,7 @@ def test_heartbeats_and_locks_are_not_sent_to_a_sleeping_daemon(member: EtcdMemb
     wait_for("the change to be reported on request", lambda: store.has_changed(since, ("lock/",)))
 
 
+@pytest.mark.slow
 def test_history_is_neither_read_nor_watched_by_a_daemon(member: EtcdMember, store: EtcdStore) -> None:
     since, before = wait_for_answer(store).revision, count_sent_bytes(member)
     assert not store.has_changed(since, ("",))
