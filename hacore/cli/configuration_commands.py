@@ -148,8 +148,8 @@ Then lists the differences and their effects, asks, and applies them in one tran
 but no service that may be running. Changes that other commands make meanwhile remain; if one affects a key that you
 have changed, too, nothing is written.
 
-Passwords and environment variables appear as `{MASK}` and keep their values unless you replace that. If you rename their
-service, or change one of a node's several fence devices, write the value again.
+Passwords and environment variables appear as `{MASK}` and keep their values unless you replace that. If you rename
+their service, or change one of a node's several fence devices, write the value again.
 
 After an error you can edit again. A text that was not applied stays in a private directory, for --resume.
 
