@@ -279,7 +279,11 @@ def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resourc
 
 def _update_version(old: Resource, new: Resource, *, restart: bool) -> Resource:
     """Return ``new``, with the next version if a changed setting takes effect only at a start."""
-    return count_change(new, restart=restart) if changed_start_settings(old.config, new.config) else new
+    if not changed_start_settings(old.config, new.config):
+        return new
+    new = count_change(new, restart=restart)
+    added = old.added_versions | {part: new.version for part in new.part_ids() if part not in old.part_ids()}
+    return replace(new, added_versions={part: added[part] for part in new.part_ids() if part in added})
 
 
 def check_file(snapshot: Snapshot, file: ClusterFile, new: Configuration) -> None:
@@ -528,7 +532,8 @@ def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> b
 
 def _copy_definition(source: Resource, target: Resource) -> Resource:
     """Return ``target`` with the fields of ``source`` that the master admits."""
-    return replace(target, config=source.config, version=source.version, restart_version=source.restart_version)
+    fields = ("config", "version", "restart_version", "added_versions")
+    return replace(target, **{name: getattr(source, name) for name in fields})
 
 
 def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> None:

@@ -273,6 +273,8 @@ class JobQueue:
         """The jobs that were chosen together with that one."""
         self._members_down: dict[str, set[str]] = {}
         """By group: the members that its last job had to keep stopped, or to stop for a restart."""
+        self._job_versions: dict[str, int] = {}
+        """By service: the version of the configuration in its last job."""
 
     # ----------------------------------------------------------------------------------------------- outcomes
 
@@ -481,8 +483,10 @@ class JobQueue:
         return {name: it for name, it in requested if self.changes.get_version(member_key(sid, name), duties) != it}
 
     def _has_member_news(self, sid: str, duties: NodeDuties) -> bool:
-        """Whether other members must be down than in the group's last job."""
-        resource = duties.resources.get(sid)
+        """Whether a member was added since the group's last job, or other members must be down than in that job."""
+        resource, last_version = duties.resources.get(sid), self._job_versions.get(sid, 0)
+        if resource and any(last_version < added <= resource.version for added in resource.added_versions.values()):
+            return True
         if resource is None or not (resource.stopped_members or resource.member_restarts):
             return sid in self._members_down
         down = {*resource.stopped_members, *self._find_member_restarts(sid, duties)}
@@ -518,6 +522,7 @@ class JobQueue:
         self.workers.record_start(job, round_start_s)
         self.crashes.record_start(job.sid, round_start_s)
         self.stops.record_start(job)
+        self._job_versions[job.sid] = job.version
         self._members_down.pop(job.sid, None)
         if down := {*job.stopped_members, *job.member_restarts}:
             self._members_down[job.sid] = down

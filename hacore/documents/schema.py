@@ -248,6 +248,8 @@ class Resource(ServiceConfig, omit_defaults=True):
     """A running service that was started with an older version is restarted."""
     member_restarts: dict[str, int] = {}
     """By the name of a group's member: how many restarts of that member were requested."""
+    added_versions: dict[str, int] = {}
+    """By the id of a member that was added to an existing group: the first version that has the member."""
     proposed_config: dict[str, Any] = {}
     """Written only by `hacore set` of version 0.1.0: a configuration for which the other nodes must search."""
     proposal_id: str = ""

@@ -451,7 +451,8 @@ class ClusterView:
             replica_wait = checks.explain_replica_wait(sid, manager)
             part_ids = resource.part_ids() if resource else ()
             is_in_doubt = bool(part_ids) and outcome == "success" and _is_success_in_doubt(snapshot, sid, record, lrm)
-            report = (None, {}) if is_in_doubt else (outcome, parts)
+            new_parts = _describe_new_parts(resource, lrm.versions.get(sid, 0))
+            report = (None, {}) if is_in_doubt else (outcome, new_parts | parts)
             members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
             services[sid] = ServiceStatus(
                 state=record.state or None,
@@ -617,6 +618,12 @@ def _add_requests(
     requests |= dict.fromkeys(roles.disabled, "stopped")
     for part in parts:
         yield replace(part, optional=part.id in roles.optional, requested=requests.get(part.id, "started"))
+
+
+def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:
+    """Return the parts that were added since the group's start as unobserved: its outcome does not cover them."""
+    added = resource.added_versions if resource else {}
+    return {part: Health(UNOBSERVED, is_detached=True) for part, version in added.items() if version > started_version}
 
 
 def _build_part(

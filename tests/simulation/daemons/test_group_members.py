@@ -84,6 +84,15 @@ def test_stop_of_a_member_survives_a_killed_lrm_and_a_failover(cluster: GroupClu
     assert (cluster.count("start"), cluster.list_events("member_failed")) == ([1, 1, 1], [])
 
 
+@pytest.mark.parametrize("optional", [[], ["server"]])
+def test_released_member_starts_at_once_and_is_not_shown_earlier(cluster: GroupCluster, optional: list[str]) -> None:
+    cluster.change(GROUP, optional_members=optional, stopped_members=["server"])
+    cluster.wait_for_states("running running stopped")
+    cluster.change(GROUP, stopped_members=[])
+    cluster.wait_until(3, lambda: cluster.show(GROUP).members[2].state == "running")
+    assert cluster.count("start") == [0, 0, 1]
+
+
 @pytest.mark.parametrize(("optional", "restarts"), [([], [0, 1, 1]), (["disk"], [0, 1, 0])])
 def test_member_is_restarted_once(cluster: GroupCluster, optional: list[str], restarts: list[int]) -> None:
     cluster.change(GROUP, optional_members=optional, member_restarts={"disk": 1})

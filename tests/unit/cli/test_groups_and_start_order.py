@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore.documents.schema import RESOURCES, RULES, STATUS, lrm_key
+from hacore.explain.cluster_view import ClusterView
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ADD = ("add", "group:shop", "--node", "node1", "--wait", "0")
@@ -98,3 +99,19 @@ def test_status_shows_a_waiting_start(cluster: FakeCluster) -> None:
     cluster.run_ok("rules", "add", "boot", "proc:web", "--after", "proc:db", "--timeout", "60")
     cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
     assert "proc:web starts after proc:db, or after a wait of 60 s" in cluster.run("status").output
+
+
+def test_report_from_before_a_member_was_added_does_not_show_it_as_running(cluster: FakeCluster) -> None:
+    def list_states(started_version: int) -> list[str]:
+        key = lrm_key("node1")
+        cluster.put(key, {**cluster.value(key), "versions": {"group:shop": started_version}})
+        return [member.state for member in ClusterView(cluster.snapshot(), 0.0).services["group:shop"].members]
+
+    cluster.run_ok(*ADD, "--members", "unit:a")
+    with cluster.run_master():
+        cluster.run_ok("start", "group:shop", "--wait", "9")
+        for members in ("unit:a,unit:b", "unit:a,unit:b,unit:c"):
+            cluster.run_ok("set", "group:shop", "--members", members, "--no-check")
+    assert list_states(0) == ["running", "unknown", "unknown"]
+    assert list_states(1) == ["running", "running", "unknown"]
+    assert list_states(2) == ["running", "running", "running"]
