@@ -17,6 +17,7 @@ from hacore.api.status_reader import find_quorum_warnings
 from hacore.api.store_access import StoreConnection, describe_service, read, update
 from hacore.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_usable
 from hacore.documents.node_reports import DRILL_REPORT, DrillRequest, drill_request_key
+from hacore.documents.rules import close_transitively
 from hacore.documents.schema import RESOURCES, Resource, dump, members_of, resources_of, settings_of
 from hacore.errors import (
     OUTAGE_ADVICE,
@@ -225,6 +226,8 @@ class _Tour:
         self._down_since_s: float | None = None
         self._idle_parts = set[str]()
         """The optional and stopped members that did not work before the drill either."""
+        self._dependents: list[str] = []
+        """The other services that each move restarts, if they worked before the drill."""
 
     def run(self, targets: Sequence[str]) -> list[DrillMove]:
         """Return the moves. Raises RefusedError before the first one if the services could not return."""
@@ -234,24 +237,30 @@ class _Tour:
                 raise RefusedError(f"{sid} has moved or failed during the drill; see `hacore status`")
             if rejection := find_move_rejection(view.snapshot, sid, self._home):
                 raise RefusedError(f"{sid} could not return to {self._home}: {rejection.reason}")
-            self._idle_parts |= {part for part in _find_unready_parts(view, sid, self._home) if part != WHOLE}
+        self._dependents = _list_working_dependents(view, self._sids)
+        for sid in (*self._sids, *self._dependents):
+            self._idle_parts |= _find_unready_parts(view, sid, view.services[sid].node).keys() - {WHOLE}
         with _suspend_settings(self._cluster, _list_moving_settings(view, self._sids)):
             try:
                 for node in targets:
                     moves.append(self._visit(node))
                     if moves[-1].problem:
                         break
-                return [*moves, self._return()]
+                back = self._return()
             except BaseException:
                 self._return()
                 raise
+        if not back.problem:
+            back = self._await_dependents(back, None, max(self._timeout_s, MOVE_TIMEOUT_S))
+        return [*moves, back]
 
     def _visit(self, node: str) -> DrillMove:
         try:
+            before = _read_view(self._cluster)
             self._move(node, self._timeout_s)
         except HacoreError as problem:
             return DrillMove(node, None, str(problem))
-        return self._finish(node)
+        return self._await_dependents(self._finish(node), before, self._timeout_s)
 
     def _return(self) -> DrillMove:
         self._cluster.on_progress(f"returning to {self._home}")
@@ -272,6 +281,15 @@ class _Tour:
     def _finish(self, node: str) -> DrillMove:
         since_s, self._down_since_s = self._down_since_s, None
         return DrillMove(node, 0.0 if since_s is None else round(now_s() - since_s, 1))
+
+    def _await_dependents(self, move: DrillMove, before: ClusterView | None, timeout_s: float) -> DrillMove:
+        """Return the move when the dependents work again, or else with their problem."""
+        checks = [partial(self._check_dependent, before, sid) for sid in self._dependents]
+        try:
+            self._await(partial(goals.combined_progress, checks), timeout_s)
+        except HacoreError as problem:
+            return replace(move, problem=str(problem))
+        return move
 
     def _move(self, node: str, timeout_s: float) -> None:
         """Return when all services work on the node. Raises RefusedError if the move has not begun."""
@@ -323,6 +341,20 @@ class _Tour:
                 pending.append(progress.text)
         return Progress(pending[0]) if pending else Progress(f"{self._sids[0]} works on {node}", done=True)
 
+    def _check_dependent(self, before: ClusterView | None, sid: str, view: ClusterView) -> Progress:
+        """Done when the dependent works after its restart. With ``before``, its first failure since then is final."""
+        record, resource = view.manager.services.get(sid), view.resources.get(sid)
+        if record is None or resource is None or resource.state != "started":
+            return Progress(f"another command has stopped or removed {sid}", done=False)
+        progress = Progress(f"{sid}: {record.state} on {record.node}", False if record.state == "error" else None)
+        # While its stop is due, the reports are about the run before the move.
+        if record.state == "started" and sid not in view.manager.dependent_stops:
+            if before and (visit := self._check_visit(before, view, sid, record.node)):
+                progress = visit
+            elif _is_serving(view, sid, record.node):
+                return Progress("", done=True)
+        return Progress(f"the dependent {sid} is not ready ({progress.text})", progress.done)
+
     def _check_visit(self, before: ClusterView, view: ClusterView, sid: str, node: str) -> Progress | None:
         """Return a failure on the node since ``before``, or a part that does not work yet, even an optional one."""
         problem, waiting = view.lrms[node].problems.get(sid), None
@@ -337,6 +369,14 @@ class _Tour:
                 return Progress(text, done=False)
             waiting = waiting or Progress(text)
         return waiting
+
+
+def _list_working_dependents(view: ClusterView, sids: Sequence[str]) -> list[str]:
+    """Return the other services that work, and require one of these, also indirectly; each after those it requires."""
+    required_by = close_transitively({sid: {*others} for sid, others in view.rules.required_by.items()})
+    dependents = view.resources.keys() & {it for sid in sids for it in required_by.get(sid, ()) if it not in sids}
+    working = (sid for sid in dependents if _is_serving(view, sid, view.services[sid].node))
+    return sorted(working, key=lambda sid: (-len(required_by.get(sid, ())), sid))
 
 
 def _find_unready_parts(view: ClusterView, sid: str, node: str) -> dict[str, Health]:

@@ -339,9 +339,10 @@ def drill(ctx: click.Context, sid: str, *, move: bool, timeout_s: float, move_ti
       no answer   the node is offline, or has not answered in time
       excluded    by a rule, by maintenance, or for lack of memory
 
-    --move relocates the service to each node with one of the first three verdicts, waits for its health check, and
-    returns it. Guests are shut down, too, because a failover boots them. After a failure or Ctrl-C, the service
-    returns at once; a second Ctrl-C leaves it where it is. Its failback and rebalancing are off meanwhile.
+    --move relocates the service to each node with one of the first three verdicts, waits for its health check and
+    for the services that require it, and returns it. Guests are shut down, too, because a failover boots them. After a
+    failure or Ctrl-C, the service returns at once; a second Ctrl-C leaves it where it is. Its failback and rebalancing
+    are off meanwhile.
 
     Exit codes: 0 each node that is not excluded is ready, or has run the service; 1 otherwise; 2 usage error.
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from hacore.documents.node_reports import DRILL_REPORT, drill_request_key
-from hacore.documents.schema import STATIC_STATS
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from hacore.documents.schema import STATIC_STATS, lrm_key, status_of
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"
 
@@ -66,3 +66,40 @@ def test_group_without_a_required_member_is_refused(cluster: FakeCluster) -> Non
         cluster.run_ok("start", "group:shop", "--wait", "9")
         cluster.run_ok("stop", "group:shop", "--member", "b")
         assert "needs group:shop running" in cluster.run_refused("drill", "group:shop", "--timeout", "0")
+
+
+def drill_with_dependents(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, health: str) -> Any:
+    """Drill the first service of a chain. Its last running one has this health while the first is on node2."""
+
+    def run_round() -> None:
+        cluster.run_round({}, frozenset(NODES))
+        records, key = status_of(cluster.snapshot()).services, lrm_key("node3")
+        if records[WEB].node == "node2":
+            report = {records["proc:proxy"].request_id: {"": {"state": health}}}
+            cluster.put(key, {**cluster.value(key), "health": report})
+
+    monkeypatch.setattr("hacore.api.drill._ask_nodes", lambda *_: {node: {} for node in NODES})
+    others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
+    cluster.put(RESOURCES, {WEB: resource("node1"), **others})
+    for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
+        cluster.run_ok("rules", "add", name, f"proc:{name}", "--requires", required)
+    with cluster.run_master(), cluster.replace_sleep(run_round):
+        cluster.run_ok("start", "proc:proxy", "--wait", "9")
+        return json.loads(cluster.run("drill", WEB, "--move", "--move-timeout", "5", "--json").stdout)
+
+
+def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    report = drill_with_dependents(cluster, monkeypatch, "healthy")
+    assert (report["passed"], [move["node"] for move in report["moves"]]) == (True, ["node2", "node3", "node1"])
+    status = status_of(cluster.snapshot())
+    assert (status.services["proc:proxy"].running, status.dependent_stops) == (True, {})
+
+
+@pytest.mark.parametrize(("health", "problem"), [("unhealthy", ""), ("starting", "not done after 5 s: ")])
+def test_dependent_that_does_not_recover_fails_the_drill(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, health: str, problem: str
+) -> None:
+    report = drill_with_dependents(cluster, monkeypatch, health)
+    problem += f"the dependent proc:proxy is not ready (proc:proxy on node3: {health})"
+    assert [(move["node"], move["problem"]) for move in report["moves"]] == [("node2", problem), ("node1", "")]
+    assert not report["passed"]
