@@ -32,6 +32,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from hacore.config.machine import has_authority
 from hacore.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.linux.file_access import make_private_directory, open_lock_file, replace_file, replace_private
 
@@ -237,10 +238,6 @@ def is_authority_shared(directory: Path) -> bool:
     """Whether machines get the authority with their archives, as in a cluster whose etcd hacore has set up."""
     archives = (path.read_bytes() for path in directory.glob("authority/*.tar"))
     return any(entry.name.endswith("/authority.pem") for archive in archives for entry, _ in _unpack(archive))
-
-
-def has_authority(directory: Path) -> bool:
-    return (directory / "authority" / "authority.pem").exists()
 
 
 def read_root_password(directory: Path) -> str:

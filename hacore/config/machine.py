@@ -132,6 +132,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return isinstance(self.store, SqliteBackend) or not (self.node or self.watchdog.device)
 
 
+def has_authority(directory: Path) -> bool:
+    """Whether the cluster's directory has the certificate authority. This check does not need the extra ``tls``."""
+    return (directory / "authority" / "authority.pem").exists()
+
+
 def load_config(directory: Path) -> Config:
     """Load the configuration of ``directory``. Raises ConfigError."""
     return parse_config(_read_file(directory), directory / CONFIG_NAME)

@@ -20,6 +20,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from hacore.config.machine import has_authority
 from hacore.config.store_backends import EtcdBackend, StoreBackend
 from hacore.daemons.assignments import NodeDuties
 from hacore.documents.node_reports import (
@@ -458,4 +459,4 @@ class AuthorityCollector(Collector[bool]):
         return isinstance(self._store, EtcdBackend) and bool(self._store.ca)
 
     def collect(self, _duties: NodeDuties) -> bool:
-        return (self._directory / "authority" / "authority.pem").exists()
+        return has_authority(self._directory)

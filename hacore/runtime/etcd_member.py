@@ -32,7 +32,6 @@ from hacore.linux.systemd_units import (
     control_unit,
     has_unit,
     is_active,
-    reload_units,
     run_program,
     start_unit,
     stop_unit,
@@ -180,10 +179,10 @@ def _keep_changed_settings(settings: str) -> str:
 
 
 def install_unit_settings() -> None:
+    """Write the drop-in of etcd's unit. It takes effect when systemd reloads its units."""
     UNIT_FILE.parent.mkdir(parents=True, exist_ok=True)
     replace_file(UNIT_FILE, UNIT_SETTINGS.encode(), 0o644)
     sync_directory(UNIT_FILE.parent)
-    reload_units()
 
 
 def has_etcd_joined() -> bool:

@@ -21,9 +21,8 @@ from hacore.api.setup.create import start_first_member
 from hacore.api.setup.recover import refuse_answers
 from hacore.api.status_reader import read_health
 from hacore.api.store_access import connect_store, read_unchecked
-from hacore.config.credentials import has_authority
 from hacore.config.directory import read_settings
-from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.daemons.takeover import distrust_replicas
 from hacore.documents.schema import (

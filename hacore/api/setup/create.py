@@ -24,12 +24,11 @@ from hacore.api.setup import (
 from hacore.api.store_access import update
 from hacore.config.credentials import (
     create_credentials,
-    has_authority,
     install_archive,
     read_addresses,
 )
 from hacore.config.directory import check_timing_names, read_members, timing_of
-from hacore.config.machine import CONFIG_NAME, load_config
+from hacore.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
 from hacore.drivers.fence_agents import PowerError, query_status

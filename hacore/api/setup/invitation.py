@@ -13,13 +13,12 @@ import msgspec
 from hacore.api.setup import CommonSettings
 from hacore.config.credentials import (
     create_credentials,
-    has_authority,
     pack_installed,
     read_addresses,
     read_root_password,
 )
 from hacore.config.directory import read_documents, read_members
-from hacore.config.machine import load_config
+from hacore.config.machine import has_authority, load_config
 from hacore.config.store_backends import EtcdBackend
 from hacore.documents.schema import check_node, members_of
 from hacore.documents.validation import DocumentFilter

@@ -22,7 +22,7 @@ from hacore.drivers.services.execution import wait_until
 from hacore.drivers.stores.etcd_admin import EtcdMember
 from hacore.errors import OperationFailedError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
-from hacore.linux.systemd_units import control_unit
+from hacore.linux.systemd_units import control_unit, reload_units
 from hacore.runtime import etcd_member
 from hacore.runtime.lease_messages import PeerDirectory, ping_peers
 from hacore.runtime.takeover_host import TakeoverHost, read_note
@@ -87,6 +87,7 @@ def _decide(directory: Path, address: str, report: Report) -> None:
         report("stopping hacore and its services on this machine, because its data may be old")
         control_unit("stop", "hacore")
     etcd_member.install_unit_settings()  # version 0.1.0 wrote fewer
+    reload_units()
     etcd_member.hold_member()
     try:  # a machine that has booted meanwhile may have reached the store
         _refuse_others(directory, members)
