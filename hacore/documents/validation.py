@@ -251,12 +251,14 @@ def _leave_out_invalid(
             return str(problem)
 
     value, found = document.value, list[InvalidPart]()
+    error = "" if value is None else find_error(value)
     for pattern in document_type.parts:
-        if value is None or not find_error(value):
+        if not error:
             break
         value, errors = _prune(value, pattern, find_error)
-        found += [_locate(key, path, error) for path, error in errors]
-    if value is not None and (error := find_error(value)):
+        found += [_locate(key, path, reason) for path, reason in errors]
+        error = find_error(value)
+    if error:
         found.append(replace(_locate(key, (), error), blocks=document_type.required))
         value = None
     return Document(value, document.revision), tuple(found)

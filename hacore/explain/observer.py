@@ -79,12 +79,13 @@ class MasterTransaction(NamedTuple):
     rows: Sequence[RowDecision]
     status: JSON
 
-    def describe(self, base: Entry, fencing_causes: dict[str, str]) -> Iterator[Entry]:
+    def describe(self, base: Entry, fencing_causes: dict[str, str], documents: DocumentFilter) -> Iterator[Entry]:
         """Yield the entries, with the time, host and revision of ``base``.
 
-        ``fencing_causes`` is kept between calls, because a node may be marked after its services.
+        ``fencing_causes`` is kept between calls, because a node may be marked after its services. So is
+        ``documents``, because most documents do not change.
         """
-        snapshot = DocumentFilter().apply(self.seen)
+        snapshot = documents.apply(self.seen)
         before, after = snapshot[STATUS].value or {}, valid_value(STATUS, self.status)
         if (previous := before.get("master", "")) != base.host:
             yield replace(base, event="master_changed", node=base.host, about={"previous": shorten(previous)})
@@ -247,6 +248,7 @@ class DaemonObserver:
         self._rows: tuple[RowDecision, ...] = ()
         self._unconfirmed: tuple[MasterTransaction, float] | None = None
         """A decision that was written without an answer, and its time."""
+        self._documents = DocumentFilter()
         self._fencing_causes: dict[str, str] = {}
         self._renewed_s, self._outage_events = 0.0, set[str]()
 
@@ -309,4 +311,4 @@ class DaemonObserver:
         return ()
 
     def _describe(self, decision: MasterTransaction, at_s: float, revision: int) -> Iterable[Entry]:
-        return decision.describe(Entry(round(at_s, 3), self._node, "", revision), self._fencing_causes)
+        return decision.describe(Entry(round(at_s, 3), self._node, "", revision), self._fencing_causes, self._documents)

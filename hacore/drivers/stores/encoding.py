@@ -87,10 +87,10 @@ def _escape_unusable_text(text: str, _: tuple[object, ...]) -> str:
 
 
 def _is_too_deep(value: JSON) -> bool:
-    level = [value]
+    level, containers = [value], (dict, list)
     for _ in range(MAX_DEPTH):
-        inner = [part.values() if isinstance(part, dict) else part for part in level if isinstance(part, dict | list)]
-        level = [part for parts in inner for part in parts if isinstance(part, dict | list)]
+        inner = [part.values() if isinstance(part, dict) else part for part in level if isinstance(part, containers)]
+        level = [part for parts in inner for part in parts if isinstance(part, containers)]
         if not level:
             return False
     return True

@@ -42,6 +42,7 @@ from hacore.documents.schema import (
     static_stats_of,
     status_of,
 )
+from hacore.documents.validation import DocumentFilter
 from hacore.explain.cluster_history import ClusterHistory, Entry
 from hacore.explain.cluster_view import ClusterView, list_state_samples
 from hacore.explain.conditions import OFFLINE_STATES, Condition, Subject, WarningCode, find_conditions
@@ -513,7 +514,7 @@ class OperationChecker:
                 reasons += self._dependencies.explain_stop(decision.seen, sid)
             if not reasons:
                 self.sim.checker.fail(properties.CALM, f"{change} without a reason")
-            entries = decision.describe(Entry(0, status.master, ""), {})
+            entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
             history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
             if not any(reason in history for reason in reasons):
                 self.sim.checker.fail(
