@@ -115,7 +115,7 @@ class Worker(StateMachine):
     def _is_core_intact(self) -> bool:
         """Whether the group is broken without an exit: its start has waited, or only detached members need work."""
         found = self.observation
-        return self.state == "begin" and not found.failed_member and (found.is_repairable or found.next_member != "")
+        return self.state == "begin" and not found.failed_member and found.is_repairable
 
     def _is_upgrading(self) -> bool:
         return self.observation.busy is not None and self.observation.busy.is_upgrade
