@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.daemons.assignments import NodeDuties, needs_monitoring
+from hacore.documents.rules import StartOrder
 from hacore.documents.schema import UNREADABLE, Admitted, Disarm, LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.requests import PACKAGE_UPGRADE, Busy, Job
+from hacore.protocol.requests import PACKAGE_UPGRADE, Busy, Health, Job
 from hacore.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.protocol.tables.service_table import SERVICE
 
@@ -284,3 +285,59 @@ def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_p
     job = node_duties(record, lrm_status=status).make_job("proc:0", record, executed=False, tries=2)
     assert job
     assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)
+
+
+# ------------------------------------------------------------------------------------- group members and dependents
+
+
+def test_jobs_name_the_optional_and_the_stopped_members() -> None:
+    record, group = record_on("n1", "started"), Resource("n1", optional_members=["log"], stopped_members=["web"])
+    duties = replace(node_duties(record), configured={"proc:0": group})
+    for job in (duties.make_job("proc:0", record, executed=False, tries=0), duties.shutdown_jobs[0]):
+        assert job
+        assert (job.optional_members, job.stopped_members) == (("log",), ("web",))
+
+
+def test_restarted_member_has_a_version_of_its_own() -> None:
+    group = Resource("n1", member_restarts={"web": 1})
+    duties = replace(node_duties(record_on("n1", "started")), configured={"proc:0": group})
+    assert duties.version_keys == ["proc:0", "proc:0/web"]
+
+
+def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:
+    """Return duties in which a stop of proc:0 waits up to 10 s for proc:1, and up to 20 s for proc:2."""
+    duties = node_duties(*[record_on("n1", "started")] * 3, lrm_status=lrm_status)
+    waits_s = {"proc:1": 10, "proc:2": 20}
+    duties.status.dependent_stops = dict.fromkeys(waits_s, "proc:0")
+    rules = [StartOrder([sid], ["proc:0"], wait_s, restart=True) for sid, wait_s in waits_s.items()]
+    return replace(duties, start_orders=rules)
+
+
+@pytest.mark.parametrize(("state", "restart"), [("request_stop", False), ("relocate", False), ("watch", True)])
+def test_planned_stop_awaits_dependents_up_to_the_longest_timeout(state: str, restart: bool) -> None:
+    duties, job = make_duties_with_dependents(LrmStatus()), Job("7", "proc:0", state, {}, restart=restart)
+    assert duties.awaits_dependents(job, 19.5)
+    assert not duties.awaits_dependents(job, 20)
+    assert not duties.awaits_dependents(replace(job, sid="proc:1"), 0)
+
+
+def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
+    duties = make_duties_with_dependents(LrmStatus(busy={"proc:0": Busy("backup")}))
+    assert not duties.awaits_dependents(Job("7", "proc:0", "request_stop", {}), 0)
+
+
+@pytest.mark.parametrize(
+    ("state", "member", "health", "must_wait"),
+    [
+        ("watch", "web", {}, True),
+        ("watch", "web", {"proc:web": Health("stopped", is_detached=True)}, False),
+        ("watch", "log", {}, False),
+        ("started", "web", {}, False),
+    ],
+)
+def test_only_the_stop_of_a_running_required_member_awaits_dependents(
+    state: str, member: str, health: dict[str, Health], must_wait: bool
+) -> None:
+    group = Resource("n1", optional_members=["log"], stopped_members=[member])
+    duties = replace(make_duties_with_dependents(LrmStatus(health={"7": health})), configured={"proc:0": group})
+    assert duties.awaits_dependents(Job("7", "proc:0", state, {}), 0) == must_wait

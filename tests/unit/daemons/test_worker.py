@@ -338,3 +338,29 @@ def test_member_that_an_upgrade_has_stopped_has_not_failed(is_start: bool) -> No
     service = FakeService(broken=not is_start, repairable=True, starts_partly=is_start)
     _, asked = run_worker("started", service, follows_upgrade=True)
     assert (EmitEvent("member_failed", {"sid": "proc:web", "member": "proc:db"}) in asked) == is_start
+
+
+def watch_group(*observations: Observation, **job: Any) -> tuple[Outcome, list[Request[Any]]]:
+    """Run a check whose probes give these observations. All other requests succeed."""
+    probes = iter(observations)
+    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, **job))
+    return drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else True)
+
+
+def test_failed_optional_member_is_reported_but_completes_no_crash_loop() -> None:
+    found = Observation("broken", is_repairable=True, failed_optional=("proc:log",))
+    outcome, asked = watch_group(found, Observation("running"), crash_looping=True)
+    assert (outcome.code, outcome.failed_optional) == ("success", ("proc:log",))
+    assert EmitEvent("member_failed", {"sid": "group:g", "member": "proc:log"}) in asked
+
+
+def test_outcome_shows_the_update_and_the_release_that_the_first_probe_has_found() -> None:
+    found = Observation("broken", is_repairable=True, next_member="proc:db", is_updated=True, is_released=True)
+    outcome, _ = watch_group(found, Observation("running"))
+    assert (outcome.is_updated, outcome.is_resumed) == (True, True)
+
+
+def test_failed_repair_completes_a_crash_loop() -> None:
+    waiting = Observation("broken", is_repairable=True, next_member="proc:db")
+    outcome, _ = watch_group(waiting, waiting, crash_looping=True)
+    assert outcome.code == "failed"

@@ -25,6 +25,7 @@ class FakeEtcd:
 
     def __init__(self) -> None:
         self.revision, self.now_s, self.delay_s = 1, 100.0, 0.0
+        self.term = 1
         self.keys: dict[bytes, dict[str, Any]] = {}
         self.faults: list[Fault] = []
         """What the next transactions get instead of their answers."""
@@ -60,7 +61,8 @@ class FakeEtcd:
         if any("request_range" not in operation for operation in operations):
             self.revision += 1
         responses = [getattr(self, kind)(**fields) for operation in operations for kind, fields in operation.items()]
-        answer = {"header": {"revision": str(self.revision)}, "succeeded": holds, "responses": responses}
+        header = {"revision": str(self.revision), "raft_term": str(self.term)}
+        answer = {"header": header, "succeeded": holds, "responses": responses}
         return 200, json.dumps({name: value for name, value in answer.items() if value})
 
     def _compare(self, check: Any) -> bool:
@@ -284,3 +286,23 @@ def test_each_member_but_the_last_gets_half_of_the_time_left(server: FakeEtcd) -
     server.faults = [LOST] * 2
     assert read_values(EtcdStore((*MEMBERS, "http://192.0.2.3"), 4)) == {}
     assert [until_s for _, until_s in server.sent] == [102, 102, 104]
+
+
+@pytest.mark.parametrize(
+    ("faults", "term", "result"),
+    [([], 1, Committed), ([LOST], 1, Committed), ([LOST, LOST], 1, Unavailable), ([], 2, Unavailable)],
+)
+def test_write_in_a_pair_counts_only_after_a_barrier_of_the_same_leader(
+    server: FakeEtcd, monkeypatch: pytest.MonkeyPatch, faults: list[Fault], term: int, result: type
+) -> None:
+    answer = server._answer
+
+    def answer_write(message: Any) -> tuple[int, str]:
+        monkeypatch.setattr(server, "_answer", answer)
+        written = answer(message)
+        server.faults, server.term = [*faults], term
+        return written
+
+    monkeypatch.setattr(server, "_answer", answer_write)
+    assert isinstance(EtcdStore(MEMBERS, 4, needs_barriers=True).transact({}, {"a": 1}), result)
+    assert [*server.keys] == [b"/hacore/a"]

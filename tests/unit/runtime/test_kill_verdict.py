@@ -2,6 +2,7 @@
 
 import os
 import threading
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,7 +18,7 @@ from hacore.operations.driver import Config, Containment, NotInstalledError, Par
 from hacore.operations.service import Service, is_kill_complete
 from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.runtime import service_killer
-from hacore.runtime.service_killer import ServiceKiller
+from hacore.runtime.service_killer import Examiner, ServiceKiller
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
@@ -122,6 +123,18 @@ def test_commands_share_one_survey_but_a_finding_needs_a_new_one(node: FakeNode)
     survey = share_calls(surveys)
     node.findings = {"new": survey, "other": lambda: survey() and Containment(True, "")}
     assert (node.find_reasons(JOB, OTHER), surveys.call_count) == ("", 2)
+
+
+def test_commands_without_a_finding_are_examined_in_one_thread(node: FakeNode) -> None:
+    threads: list[threading.Thread] = []
+
+    def examine() -> Containment:
+        threads.append(threading.current_thread())
+        return Containment(True, "")
+
+    node.findings = {"new": examine, "other": examine}
+    assert node.find_reasons(JOB, OTHER) == ""
+    assert threads == [threads[0]] * 2
 
 
 def test_other_types_are_examined_at_the_same_time(node: FakeNode) -> None:
@@ -338,3 +351,13 @@ def test_stop_is_verified_like_a_kill(node: Any) -> None:
 
 def test_kill_is_complete_only_for_all_services(node: Any) -> None:
     assert not is_kill_complete(node, [JOB, OTHER], [JOB.sid], [Processes("")])
+
+
+def test_only_tasks_with_a_deadline_are_urgent(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_one_core = Mock(side_effect=nullcontext)
+    monkeypatch.setattr("hacore.linux.tasks.MIN_CROWD", 1)
+    monkeypatch.setattr("hacore.linux.tasks._use_one_core", use_one_core)
+    assert Examiner(node.home, "n1").find_survivors([JOB]) == {JOB.sid: ""}
+    assert use_one_core.call_count == 0
+    assert (node.find_reasons(JOB), use_one_core.call_count) == ("", 1)
+    assert (node.kill_all(JOB), use_one_core.call_count) == (True, 2)
