@@ -223,7 +223,8 @@ class DeployedCluster:
 
         def is_settled() -> bool:
             statuses[0] = next(iter(self.running_machines().values())).run("hacore status").stdout
-            return "warning" not in statuses[0] and "started, running" in statuses[0]
+            is_web_down = re.search(r"^service +proc:web (?!.*started, running)", statuses[0], re.MULTILINE)
+            return "warning" not in statuses[0] and "started, running" in statuses[0] and not is_web_down
 
         try:
             wait_for("a healthy cluster", is_settled, MAX_WAIT_S)
