@@ -15,11 +15,8 @@ SERVICE_COMMAND = "sleep 86400"
 
 
 def deploy(cluster: DeployedCluster) -> None:
-    """Set up a cluster on the oldest series, with a service on each machine, so that all watchdogs are armed."""
-    steps = iter(read_steps(PAGE))
-    cluster.follow(steps, "The software")
-    cluster.install_program(PROGRAMS[SERIES[0]], "/usr/bin/etcd")
-    cluster.follow(steps, "The result")
+    """Set up a cluster on Debian's etcd, with a service on each machine, so that all watchdogs are armed."""
+    cluster.follow(iter(read_steps(PAGE)), "The result")
     for name, machine in cluster.machines.items():
         machine.run_ok(f"hacore add proc:{name} --node {name} --command 'exec {SERVICE_COMMAND}'")
     wait_for("the services", lambda: all(find_service_pids(cluster)), MAX_WAIT_S)
@@ -45,7 +42,7 @@ def test_upgrade_resets_no_machine_and_interrupts_no_service(cluster: DeployedCl
     pids = find_service_pids(cluster)
     assert has_series(cluster, SERIES[0])
     assert {machine.watchdog.state() for machine in cluster.machines.values()} == {"active"}
-    for series in SERIES[1:]:
+    for series in SERIES:  # Debian's release of the first series is too old for a direct upgrade
         cluster.install_program(PROGRAMS[series], "/opt/etcd-new/etcd")
         for name in cluster.machines:
             run_step(cluster, name, 2)
