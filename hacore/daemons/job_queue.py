@@ -129,7 +129,8 @@ class CrashWindow:
         """Count an unexpected exit if the job has found one, and return whether it has."""
         was_restored = job.purpose is Purpose.UPKEEP and outcome.started
         restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
-        found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not (job.restart or outcome.holder)
+        is_intended = job.restart or outcome.holder or outcome.is_core_intact
+        found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
         if found_down or restarted or outcome.started:
             self._leave_out_worker(job.sid, now_s)
         has_crashed = (found_down or restarted) and job.sid in self.watched

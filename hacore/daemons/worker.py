@@ -62,7 +62,7 @@ class Worker(StateMachine):
         self.observation = Observation("stopped")
         self.failed_member = ""
         self.failed_optional: tuple[str, ...] = ()
-        self.is_updated = self.is_resumed = False
+        self.is_updated = self.is_resumed = self.is_core_intact = False
         self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
 
     def work(self) -> RequestGenerator[Outcome]:
@@ -88,6 +88,7 @@ class Worker(StateMachine):
             failed_optional=self.failed_optional,
             is_updated=self.is_updated,
             is_resumed=self.is_resumed,
+            is_core_intact=self.is_core_intact,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
@@ -101,6 +102,8 @@ class Worker(StateMachine):
                 yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
         elif self.state == "down" and is_expected.get(last_state):
             return
+        elif self.state == "down" and self.is_core_intact:
+            yield from ask(EmitEvent("service_stopped", {"sid": sid}))
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
             about = {"sid": sid}
@@ -112,17 +115,13 @@ class Worker(StateMachine):
     def _move_command(self) -> str:
         return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
 
-    def _is_core_intact(self) -> bool:
-        """Whether the group is broken without an exit: its start has waited, or only detached members need work."""
-        found = self.observation
-        return self.state == "begin" and not found.failed_member and found.is_repairable
-
     def _is_upgrading(self) -> bool:
         return self.observation.busy is not None and self.observation.busy.is_upgrade
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
         self.is_updated = self.is_updated or self.observation.is_updated
+        self.is_core_intact = self.state == "begin" and self.observation.is_core_intact
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -137,7 +136,7 @@ class Worker(StateMachine):
         protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
-        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker._is_core_intact(),
+        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker.is_core_intact,
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,

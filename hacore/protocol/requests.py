@@ -448,6 +448,8 @@ class Outcome:
     """Whether a probe has reported :attr:`Observation.is_updated`."""
     is_resumed: bool = False
     """Whether the worker has started a required member that an operator had stopped."""
+    is_core_intact: bool = False
+    """Whether the only probe has reported :attr:`Observation.is_core_intact`, so that ``down`` is no exit."""
 
 
 EXIT_NOTICE = "may_have_ended"
@@ -569,6 +571,11 @@ class Observation:
     """Whether the group has got its current configuration just now, because all changed members were down."""
     is_released: bool = False
     """Whether ``next_member`` has waited for an operator instead."""
+
+    @property
+    def is_core_intact(self) -> bool:
+        """Whether a group is broken without an exit: its start has waited, or only detached members need work."""
+        return not self.failed_member and (self.is_repairable or self.next_member != "")
 
 
 @dataclass(frozen=True, slots=True)

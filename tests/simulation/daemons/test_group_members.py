@@ -93,6 +93,16 @@ def test_released_member_starts_at_once_and_is_not_shown_earlier(cluster: GroupC
     assert cluster.count("start") == [0, 0, 1]
 
 
+def test_restart_of_a_group_with_a_released_member_is_no_exit(cluster: GroupCluster) -> None:
+    cluster.change(GROUP, crash_limit=1, stopped_members=["server"])
+    cluster.wait_for_states("running running stopped")
+    cluster.change(GROUP, stopped_members=[], version=9, restart_version=9)
+    cluster.sim.run(20)
+    group = cluster.show(GROUP)
+    assert (group.running, group.node, group.exits, cluster.count("start")[0]) == (True, "n2", 0, 1)
+    assert cluster.list_events("service_exited", "service_crash_looping") == []
+
+
 @pytest.mark.parametrize(("optional", "restarts"), [([], [0, 1, 1]), (["disk"], [0, 1, 0])])
 def test_member_is_restarted_once(cluster: GroupCluster, optional: list[str], restarts: list[int]) -> None:
     cluster.change(GROUP, optional_members=optional, member_restarts={"disk": 1})

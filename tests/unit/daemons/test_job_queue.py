@@ -376,6 +376,16 @@ def test_exits_long_ago_do_not_count() -> None:
         node.now_s += Timing().crash_window_s / 2
 
 
+def test_stop_of_an_intact_group_is_no_exit() -> None:
+    node = start_version(1)
+    node.now_s += MONITOR_S
+    node.spawn()
+    outcome = Outcome(node.queue.workers.running["proc:a"].request_id, "proc:a", "down", is_core_intact=True)
+    node.queue.record_outcomes((outcome,), node.duties, node.now_s)
+    node.publish()
+    assert node.exits == {}
+
+
 def test_requested_restart_is_no_exit() -> None:
     node = start_version(1)
     node.version = node.restart_version = 2

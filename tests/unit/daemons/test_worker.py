@@ -364,3 +364,16 @@ def test_failed_repair_completes_a_crash_loop() -> None:
     waiting = Observation("broken", is_repairable=True, next_member="proc:db")
     outcome, _ = watch_group(waiting, waiting, crash_looping=True)
     assert outcome.code == "failed"
+
+
+def test_stop_of_a_waiting_group_that_cannot_be_repaired_is_no_exit() -> None:
+    outcome, asked = watch_group(Observation("broken", next_member="proc:db"), crash_looping=True)
+    assert (outcome.code, outcome.is_core_intact) == ("down", True)
+    assert asked[-1] == EmitEvent("service_stopped", {"sid": "group:g"})
+
+
+def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
+    waiting = Observation("broken", next_member="proc:db")
+    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG))
+    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and waiting)
+    assert (outcome.code, [it for it in asked if isinstance(it, EmitEvent)]) == ("unknown", [])
