@@ -74,6 +74,9 @@ class DecisionRun:
     def lrm(self, node: str) -> LrmStatus:
         return self.cluster.lrms.get(node, LrmStatus())
 
+    def is_lost(self, node: str) -> bool:
+        return node in self.cluster.observations.lost or node not in self.status.nodes
+
     @property
     def fencing_locks(self) -> set[str]:
         """The locks that are held for fencing."""
@@ -160,7 +163,7 @@ def check_frozen_untouched(run: DecisionRun) -> None:
             assert new.generation in {old.generation, published.generation}
             assert _without_request_id(new) == _without_request_id(old)
         else:
-            off = old.node in run.cluster.observations.lost & run.cluster.observations.powered_off
+            off = run.is_lost(old.node) and old.node in run.cluster.observations.powered_off
             assert (off and new.state == "recovery") or (
                 new.state in {"started", "request_stop"} and published.mode == "active"
             )
@@ -195,7 +198,7 @@ def check_no_move_while_running(run: DecisionRun) -> None:
 def check_error_untouched(run: DecisionRun) -> None:
     for step in run.steps:
         if step.old.state == "error" != step.new.state:
-            is_lost = step.old.node in run.cluster.observations.lost or step.old.node not in run.status.nodes
+            is_lost = run.is_lost(step.old.node)
             assert step.new.state == ("fence" if is_lost else "request_stop")
             assert is_lost or run.cluster.resources[step.sid].state == "disabled"
 

@@ -343,6 +343,16 @@ def test_violation_by_a_broken_row_is_detected(
         check(DecisionRun.of(cluster))
 
 
+@pytest.mark.parametrize("powered_off", [(), ("n9",)])
+def test_frozen_service_leaves_a_removed_node_only_if_that_is_off(powered_off: tuple[str, ...]) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("freeze", "n9", "7"))
+    cluster.observations = replace(cluster.observations, powered_off=frozenset(powered_off))
+    run = DecisionRun.of(cluster)
+    check_frozen_untouched(run)
+    assert run.steps[0].new.state == ("recovery" if powered_off else "freeze")
+
+
 def test_power_off_of_an_unmarked_node_is_detected() -> None:
     cluster = ClusterState(settings=Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]}))
     check_power_off(DecisionRun.of(cluster))
