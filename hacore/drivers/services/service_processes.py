@@ -178,7 +178,9 @@ class ServiceProcesses:
 
     def terminate(self, timeout_s: float) -> bool:
         """Send SIGTERM to all processes, and return whether they have ended in time. :meth:`kill` must follow."""
-        for process in self.find_remaining() or ():
+        remaining = self.find_remaining() or []
+        # Parents first: a script whose child has ended may exit before its own signal, and skip its cleanup.
+        for process in sorted(remaining, key=lambda it: (it.start_ticks, it.pid)):
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
         has_ended = self.wait_for_end(timeout_s) is None

@@ -245,6 +245,21 @@ def test_sigkill_is_sent_only_after_the_timeout(resource: ServiceCalls) -> None:
     assert read_log(resource).endswith("bye\n")
 
 
+def test_script_gets_sigterm_before_its_children(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+    send_signal, find = procfs.send_signal, service_processes.ServiceProcesses.find
+
+    def send_slowly(process: procfs.Process, number: int) -> None:
+        send_signal(process, number)
+        time.sleep(0.1)
+
+    resource.start(SID, {"command": "trap 'echo bye; exit' TERM; sleep 0.02; sleep 300 & echo ready; wait"})
+    wait_until(lambda: read_log(resource))
+    monkeypatch.setattr(procfs, "send_signal", send_slowly)
+    monkeypatch.setattr(service_processes.ServiceProcesses, "find", lambda self: sorted(find(self), reverse=True))
+    resource.stop(SID, {"stop_timeout_s": 5}, None)
+    assert read_log(resource).endswith("bye\n")
+
+
 def test_frozen_service_can_stop_in_order(resource: ServiceCalls) -> None:
     resource.start(
         SID, python_service("import os, signal; print('ready', flush=True); os.kill(os.getpid(), signal.SIGSTOP)")
