@@ -559,7 +559,7 @@ TLC_CONFIGS = (
 )
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
 BENCHMARK_CONFIG = next(config for config in DEFAULT_CONFIGS if config.name == "masters")
-"""For comparing results and speed of the explorer and TLC: more than a million states."""
+"""For comparing results and speed of the explorer and TLC: about ten million states."""
 SINGLE_FAILOVER_CONFIG = _config(
     "failover",
     "A node crashes, is cut off or presumed lost; its lock expires, and its service starts on the other node. The "
