@@ -65,8 +65,8 @@ class QueueHarness:
         while not self.next_sid():
             self.now_s += 1.0
 
-    def end(self, sid: str, code: str, *, started: bool = False, problem: Problem | None = None) -> None:
-        outcome = Outcome(self.queue.workers.running[sid].request_id, sid, code, started, problem)
+    def end(self, sid: str, code: str, **fields: Any) -> None:
+        outcome = Outcome(self.queue.workers.running[sid].request_id, sid, code, **fields)
         self.queue.record_outcomes((outcome,), self.duties, self.now_s)
 
     def make_status(self) -> LrmStatus:
@@ -376,14 +376,14 @@ def test_exits_long_ago_do_not_count() -> None:
         node.now_s += Timing().crash_window_s / 2
 
 
-def test_stop_of_an_intact_group_is_no_exit() -> None:
+@pytest.mark.parametrize(("is_intact", "exits"), [(True, {}), (False, {"proc:a": 1})])
+def test_stop_of_an_intact_group_is_no_exit(is_intact: bool, exits: dict[str, int]) -> None:
     node = start_version(1)
     node.now_s += MONITOR_S
     node.spawn()
-    outcome = Outcome(node.queue.workers.running["proc:a"].request_id, "proc:a", "down", is_core_intact=True)
-    node.queue.record_outcomes((outcome,), node.duties, node.now_s)
+    node.end("proc:a", "down", is_core_intact=is_intact)
     node.publish()
-    assert node.exits == {}
+    assert node.exits == exits
 
 
 def test_requested_restart_is_no_exit() -> None:
