@@ -63,16 +63,7 @@ endpoints = {endpoints}
 [watchdog]
 device = "/dev/watchdog1"
 """
-RECONNECT = """
-import socket, sys
-source, target = ((host, int(port)) for host, port in (word.split(":") for word in sys.argv[1:]))
-client = socket.socket()
-client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-client.settimeout(3)
-client.bind(source)
-client.connect_ex(target)
-"""
-"""Tries to connect from one ADDRESS:PORT to another."""
+RESET_SCRIPT = Path(__file__).with_name("reset_connection.py").read_text()
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
@@ -232,14 +223,17 @@ class Lab(ExitStack):
     def end_closed_connections(self) -> None:
         """End the connections that DRBD has closed while its peer did not answer. Needs the replication link.
 
-        After a stop, hacore aborts them, but this kernel lacks CONFIG_INET_DIAG_DESTROY. So the peer opens the same
-        connection again. The answer acknowledges the old one, which makes the peer reset it.
+        After a stop, hacore aborts them, but this kernel lacks CONFIG_INET_DIAG_DESTROY. So the peer resets them.
         """
-        for server in self.servers:
-            closing_now = server.run("ss -Htn state fin-wait-1 state last-ack state closing dst 192.0.2.0/24")
-            for line in closing_now.splitlines():
-                *_, own, other = line.split()
-                self.get_peer(server).run(f"python3 -c '{RECONNECT}' {other} {own}")
+
+        def reset_all() -> int:
+            query = "ss -Htn state fin-wait-1 state last-ack state closing dst 192.0.2.0/24"
+            closed = [(server, line.split()) for server in self.servers for line in server.run(query).splitlines()]
+            for server, (*_, own, other) in closed:
+                self.get_peer(server).try_run(f"timeout 10 python3 - {other} {own} <<'END'\n{RESET_SCRIPT}END")
+            return len(closed)
+
+        wait_for("the end of closed connections", lambda: reset_all() == 0)
 
     def record(self, server: Server, line: str) -> None:
         """Log a line of a server's console, and check what the servers hold now."""
