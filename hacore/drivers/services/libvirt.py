@@ -577,7 +577,7 @@ def _read_file(sid: str, config: Config) -> ElementTree.Element:
     path = str(config.get("file"))
     result = run(sid, ("cat", "--", path), CALL_TIMEOUT_S)
     try:
-        domain = ElementTree.fromstring(result.output)  # noqa: S314 - a file of root
+        domain = ElementTree.fromstring(result.output)  # noqa: S314 - trusted, as it can give the guest any disk
     except ElementTree.ParseError as problem:
         reason = result.reason if result.code else problem
         raise ServiceError(f"{sid}: cannot read {path}: {reason}") from None
@@ -672,7 +672,7 @@ def _is_qemu(name: str, process: Process) -> bool:
 def read_status(name: str) -> GuestStatus:
     """Read the file from which libvirt's daemon resumes after a restart. Raises OSError."""
     try:
-        status = ElementTree.fromstring(_read(QEMU_PID_DIR / f"{name}.xml"))  # noqa: S314 - a file of root
+        status = ElementTree.fromstring(_read(QEMU_PID_DIR / f"{name}.xml"))  # noqa: S314 - trusted, as it can give the guest any disk
     except ElementTree.ParseError:
         return GuestStatus()
     job = next((job.get("async", "none") for job in status.findall("job")), "none")
