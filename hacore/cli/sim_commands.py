@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from hacore.lab.sim.simulator_core import EventLog
     from hacore.lab.trace_check.checker import TraceCheckResult
 
+CAMPAIGN_PROCESSES = 2
 EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
 """Exit codes: a safety property was violated; the cluster did not converge; the simulator or a daemon crashed."""
 EXIT_CODES = {
@@ -93,6 +94,7 @@ def faults(
     **options: Any,
 ) -> None:
     from hacore.lab.sim.faults.campaign import Campaign
+    from model_check.background import background_pool
     from model_check.checks.table_loader import load_tables
 
     if tables and options["profile"] != "hacore":
@@ -113,8 +115,8 @@ def faults(
     if not as_json:
         click.echo("\n".join(campaign.describe(numbers, str(tables or profile))))
     results = []
-    with progress_bar(seeds) as advance:
-        for result in campaign.run(numbers):
+    with background_pool(CAMPAIGN_PROCESSES) as pool, progress_bar(seeds) as advance:
+        for result in campaign.run(numbers, pool):
             results.append(result)
             if result.kind and not as_json:
                 print_above_bar(f"{campaign.unit} {result.seed}: {result.kind}: {result.text}")

@@ -6,10 +6,9 @@ import gc
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ProcessPoolExecutor, as_completed
+from concurrent.futures import Executor, as_completed
 from dataclasses import dataclass, field, replace
 from functools import partial
-from multiprocessing import get_context
 from pathlib import Path
 from typing import Any
 
@@ -89,9 +88,6 @@ def describe_faults(failure: Failure) -> list[str]:
     return [f"{fault.at_s:9.2f} s  " + (fault.text or "(no effect)") for fault in failure.faults]
 
 
-MAX_PROCESSES = 2
-
-
 @dataclass(frozen=True)
 class SeedResult:
     """The result of one seed; ``kind`` is "" if nothing failed."""
@@ -167,14 +163,13 @@ class Campaign:
             else f"  each kind of fault occurs with probability {rates.FAULT_KIND_PROBABILITY:g}",
         ]
 
-    def run(self, seeds: range) -> Iterator[SeedResult]:
+    def run(self, seeds: range, pool: Executor) -> Iterator[SeedResult]:
         """Yield the results in the order in which the runs finish."""
         if len(seeds) == 1:
             yield self._run_seed(seeds[0])
             return
-        with ProcessPoolExecutor(MAX_PROCESSES, get_context("spawn")) as pool:
-            for task in as_completed([pool.submit(self._run_seed, seed) for seed in seeds]):
-                yield task.result()
+        for task in as_completed([pool.submit(self._run_seed, seed) for seed in seeds]):
+            yield task.result()
 
     def shrink(self, seed: int) -> list[str]:
         """Reduce a seed that has failed to a minimal set of faults, and describe them."""

@@ -1,0 +1,23 @@
+"""``hacore sim faults`` ends at a signal, and leaves no process behind."""
+
+import subprocess
+import sys
+from signal import SIGINT, SIGTERM
+
+import pytest
+
+from hacore.linux.procfs import descendants
+from tests.system.drivers.proc_services import wait_until
+
+
+@pytest.mark.parametrize("number", [SIGINT, SIGTERM])
+def test_signal_ends_the_workers(number: int) -> None:
+    command = [sys.executable, "-m", "hacore", "sim", "faults", "--seeds", "100", "--minutes", "1440"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as campaign:
+        try:
+            wait_until(lambda: len(descendants(campaign.pid)) == 3, within_s=60)  # with Python's resource tracker
+            campaign.send_signal(number)
+            campaign.communicate(timeout=60)  # the workers have the pipe, too
+        finally:
+            campaign.kill()
+    assert campaign.returncode != 0
