@@ -672,7 +672,7 @@ def _is_qemu(name: str, process: Process) -> bool:
 def read_status(name: str) -> GuestStatus:
     """Read the file from which libvirt's daemon resumes after a restart. Raises OSError."""
     try:
-        status = ElementTree.fromstring(_read(QEMU_PID_DIR / f"{name}.xml"))  # noqa: S314 - trusted, as it can give the guest any disk
+        status = ElementTree.fromstring(_read(QEMU_PID_DIR / f"{name}.xml"))  # noqa: S314 - a file of root
     except ElementTree.ParseError:
         return GuestStatus()
     job = next((job.get("async", "none") for job in status.findall("job")), "none")
