@@ -1,19 +1,14 @@
 """While it simulates, ``hacore sim faults`` ends at a signal, and leaves no process behind."""
 
-import os
 import subprocess
 import sys
-from pathlib import Path
 from signal import SIGINT, SIGTERM
 
 import pytest
 
+from benchmarks.pacemaker.usage import read_cpu_s
 from hacore.linux.procfs import descendants
 from tests.system.drivers.proc_services import wait_until
-
-
-def read_cpu_s(pid: int) -> float:
-    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11]) / os.sysconf("SC_CLK_TCK")
 
 
 @pytest.mark.parametrize("number", [SIGINT, SIGTERM])
