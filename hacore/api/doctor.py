@@ -92,6 +92,7 @@ def _run_checks(directory: Path) -> Iterator[Finding]:
     yield from machine_checks.check_connection_aborts()
     yield from machine_checks.check_unit(directory, node)
     yield from machine_checks.check_takeover_unit(directory)
+    yield from machine_checks.check_pacemaker()
 
 
 WRITE_PROBES = 5

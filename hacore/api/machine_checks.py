@@ -22,7 +22,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import can_abort_connections
-from hacore.linux.systemd_units import is_active
+from hacore.linux.systemd_units import is_active, is_enabled
 from hacore.protocol.durations import Timing
 from hacore.reports.collectors import MIN_FREE_MIB
 
@@ -204,3 +204,13 @@ def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
     if risk in config.accepted_risks:
         return ok(failure.subject, f"{failure.text}; accepted in hacore.toml")
     return failure
+
+
+def check_pacemaker() -> Iterator[Finding]:
+    """Check that Pacemaker neither runs nor starts at boot. Its configuration is not read, so this only warns."""
+    if not SYSTEMD_DIR.exists():
+        return
+    if is_active("pacemaker") or is_enabled("pacemaker"):
+        text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
+        fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
+        yield warn(Code.PACEMAKER_FOUND, text, fix)

@@ -95,6 +95,8 @@ class FindingCode(StrEnum):
     """A node of the local cluster writes no heartbeat."""
     NODE_STOPPED = auto()
     """`hacore node` is not running."""
+    PACEMAKER_FOUND = auto()
+    """Pacemaker runs on this machine, or starts at boot."""
     PEERS_NO_ADDRESS = auto()
     """A node has published no address."""
     PEERS_UNREACHABLE = auto()

@@ -1,4 +1,4 @@
-"""Starts and stops the units of hacore itself, and that of its etcd."""
+"""Reads the state of units that are no services, and starts and stops those of hacore and its etcd."""
 
 from __future__ import annotations
 
@@ -21,6 +21,10 @@ def has_unit(name: str) -> bool:
 
 def is_active(unit: str) -> bool:
     return run_program("systemctl", "is-active", unit)
+
+
+def is_enabled(unit: str) -> bool:
+    return run_program("systemctl", "is-enabled", unit)
 
 
 def control_unit(verb: str, unit: str, *options: str) -> None:

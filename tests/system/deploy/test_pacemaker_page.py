@@ -106,6 +106,9 @@ class SwitchingCluster(DeployedCluster):
         machines = self.machines.values()
         return {name for name, pattern in MANAGER_PROCESSES.items() if any(it.has_process(pattern) for it in machines)}
 
+    def is_pacemaker_reported(self, name: str) -> bool:
+        return "pacemaker_found" in self.run(name, "hacore doctor --json").stdout
+
     def list_watchdog_states(self) -> set[str]:
         return {machine.watchdog.state() for machine in self.machines.values()}
 
@@ -159,6 +162,10 @@ def move_to_hacore(cluster: SwitchingCluster, move: Iterator[tuple[str, list[str
     cluster.follow(move, "Adopt the services")
     cluster.settle()
     assert (cluster.find_managers(), cluster.machines["beta"].watchdog.state()) == ({"hacore"}, "active")
+    assert not cluster.is_pacemaker_reported("beta")
+    cluster.run_ok("beta", "systemctl unmask pacemaker && systemctl enable pacemaker")
+    assert cluster.is_pacemaker_reported("beta")
+    cluster.run_ok("beta", "systemctl disable pacemaker && systemctl mask pacemaker")
 
 
 def move_back(cluster: SwitchingCluster, move: Iterator[tuple[str, list[str]]]) -> None:
@@ -170,3 +177,4 @@ def move_back(cluster: SwitchingCluster, move: Iterator[tuple[str, list[str]]]) 
     cluster.wait_for_pacemaker("pgsql): Started gamma")
     cluster.follow(move, "Adopt the services")
     assert (cluster.find_managers(), cluster.list_watchdog_states()) == ({"pacemaker"}, {"active"})
+    assert cluster.is_pacemaker_reported("alpha"), "it runs, but is not enabled"

@@ -22,6 +22,7 @@ from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report
 SYSTEMCTL = """#!/bin/sh
 case "$*" in *StatusText*) cat {state}/hacore; exit;; esac
 case "$*" in "is-active hacore-takeover") exec grep -x active {state}/takeover;; esac
+case "$*" in is-*" pacemaker") exec grep -sx "${{1#is-}}" {state}/pacemaker;; esac
 case "$*" in *LoadState*) echo LoadState=loaded;; esac
 printf 'Id=web.service\\nActiveState=inactive\\n'
 """

@@ -187,6 +187,8 @@ WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         lambda host: host.patch.setattr(machine_checks, "can_abort_connections", lambda: False),
     ),
     "needrestart may restart it": ("unit_needrestart", lambda host: (host.path / "needrestart").mkdir()),
+    "Pacemaker runs": ("pacemaker_found", lambda host: host.program_outputs.update(pacemaker="active")),
+    "Pacemaker starts at boot": ("pacemaker_found", lambda host: host.program_outputs.update(pacemaker="enabled")),
     "old version running": (
         "version_differs",
         lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nStatusText=hacore 0.0 runs it."),
