@@ -290,8 +290,11 @@ class CibConstraints:
             result.refuse(element.origin, *refusal)
 
 
-_PRIMARY_KEYS = {"with-rsc", "first", "node", "value"}
-"""The attributes of a constraint that name no resource which it restricts."""
+_PRIMARY_KEYS = {"first", "node", "value"}
+"""The attributes of a constraint that name no resource which it restricts.
+
+A colocation restricts both sides: while the dependent runs unmanaged, its disk must not move, nor its rival come.
+"""
 
 
 def _is_for_connected(score: int, operation: str, value: str) -> bool:

@@ -149,18 +149,20 @@ class NamedValues:
 
     def __init__(self, owners: Iterable[CibElement], *tags: str) -> None:
         self.pairs: dict[str, list[CibElement]] = {}
-        self.has_rules = False
-        """Whether a set was left unread, because it applies only under a condition."""
+        self.conditional_names: set[str] = set()
+        """The names in the sets that are left unread, because they apply only under a condition."""
         for owner in owners:
             for block in sorted(owner.find(*tags), key=self._rank):
+                pairs = [each for each in block.walk() if each.tag == "nvpair"]
                 if any(child.tag == "rule" for child in block.children):
-                    block.is_read, self.has_rules = False, True
+                    block.is_read = False
+                    self.conditional_names.update(pair.attributes.get("name", "") for pair in pairs)
                     continue
                 block.find("attributes")  # a wrapper before Pacemaker 1.0
-                for pair in block.walk():
-                    if pair.tag == "nvpair" and pair.attributes.get("value", "#default") == "#default":
+                for pair in pairs:
+                    if pair.attributes.get("value", "#default") == "#default":
                         pair.is_judged = True
-                    elif pair.tag == "nvpair":
+                    else:
                         self.pairs.setdefault(pair.get("name"), []).append(pair)
 
     @staticmethod

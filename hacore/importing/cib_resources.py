@@ -161,6 +161,9 @@ class CibResources:
         primitive.is_disabled = meta.parse("target-role", parse_role, "") == "stopped" or is_all_stopped
         is_managed = meta.parse("is-managed", parse_flag, properties.parse("is-managed-default", parse_flag, True))
         primitive.is_managed = not meta.parse("maintenance", parse_flag, False) and is_managed
+        if meta.conditional_names & {"target-role", "is-managed", "maintenance"}:
+            primitive.is_managed = False
+            primitive.differences.append(("rule", "it counts as not managed, because a rule sets its state"))
         primitive.is_critical = meta.parse("critical", parse_flag, True)
         stickiness = properties.parse("default-resource-stickiness", parse_score, 0)
         primitive.stickiness = meta.parse("resource-stickiness", parse_score, stickiness)
@@ -288,7 +291,7 @@ def _refuse_out_of_scope(primitive: Primitive, standard: str) -> None:
         raise UntranslatableError("bundle", "hacore has no such resource", "for one container, use the type container")
     if standard not in {"ocf", "stonith", *UNIT_CLASSES}:
         raise UntranslatableError("agent", "hacore lacks its class of agents", "use an OCF agent or a systemd unit")
-    if parameters.has_rules:
+    if parameters.conditional_names:
         reason = "its parameters depend on rule expressions, which are out of scope"
         raise UntranslatableError("rule", reason, "use the same parameters on all nodes")
     if {agent.lower(), parameters.get("fstype"), parameters.get("vg_access_mode")} & CLUSTER_STORAGE:

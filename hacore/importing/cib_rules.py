@@ -85,24 +85,17 @@ class CibRules:
         element, dependent, bond, primary = relation
         services = self._services
         if dependent.is_part and primary.kind == "check" and bond in NEEDS:
-            self._require_check(relation)
+            for needed in sorted(services.awaited[primary], key=services.primitives.index):
+                if needed.kind == "check":
+                    self._require_check(relation._replace(primary=needed))
         elif not (dependent.is_part and primary.is_part):
-            if element.tag != "group":
-                missing = join_ids(each for each in (dependent, primary) if not each.is_part)
-                self._result.refuse(
-                    element.origin, "content", f"hacore does not run {missing}", "see the remarks there"
-                )
-            if bond is Bond.APART:
-                self._constraints.hold([dependent], f"{element.origin.element} is refused")
+            self._refuse_without_service(relation)
         elif services.service_of[dependent] is services.service_of[primary]:
             self._check_within_group(relation)
         elif bond is Bond.PREFERABLY_WITH:
             reason = f"its score only lets {dependent.id} prefer the node of {primary.id}, which hacore cannot express"
             self._result.refuse(element.origin, "preference", reason, "let both prefer one node, or keep them together")
-            disks = services.disks[primary] | (services.disks[dependent] & {dependent})
-            if disks:
-                reason = f"{dependent.id} and {primary.id} could run on two nodes, one without {join_ids(disks)}"
-                self._constraints.hold([dependent], reason)
+            self._hold_if_storage(dependent, primary)
         else:
             later, first = services.service_of[dependent].sid, services.service_of[primary].sid
             table = RULE_TABLES[bond] | {"resources": [later, first]}
@@ -119,6 +112,24 @@ class CibRules:
                 affected = list_ids(services.companions[dependent] | services.companions[primary])
                 causes = list_ids(services.service_of[primary].members)
                 self._result.differ(element.origin, entry, code, text.format(later, first), affected, causes=causes)
+
+    def _refuse_without_service(self, relation: CibRelation) -> None:
+        """Refuse a relation of which hacore does not run both sides."""
+        element, dependent, bond, primary = relation
+        if element.tag != "group":
+            missing = join_ids(each for each in (dependent, primary) if not each.is_part)
+            self._result.refuse(element.origin, "content", f"hacore does not run {missing}", "see the remarks there")
+        if bond is Bond.APART:
+            self._constraints.hold([dependent], f"{element.origin.element} is refused")
+        elif bond is Bond.PREFERABLY_WITH and "check" not in {dependent.kind, primary.kind}:
+            self._hold_if_storage(dependent, primary)
+
+    def _hold_if_storage(self, dependent: Primitive, primary: Primitive) -> None:
+        """Hold both sides of a refused colocation, if a move of either could take a disk from the other."""
+        disks = self._services.disks
+        if found := disks.get(primary, set()) | (disks.get(dependent, set()) & {dependent}):
+            reason = f"{dependent.id} and {primary.id} could run on two nodes, one without {join_ids(found)}"
+            self._constraints.hold([dependent, primary], reason)
 
     def _hold_if_blocked(self, relation: CibRelation) -> None:
         """Hold a dependent that Pacemaker runs, but that would wait for a stopped member of the primary's group."""

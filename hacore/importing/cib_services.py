@@ -20,7 +20,10 @@ from hacore.protocol.requests import JSON
 
 Edge: TypeAlias = tuple[Primitive, Primitive]
 
-STORAGE_AGENTS = {"drbd", "Filesystem", "LVM", "LVM-activate", "ZFS"}
+STORAGE_AGENTS = {
+    *("drbd", "Filesystem", "LVM", "LVM-activate", "ZFS", "Raid1", "mdraid", "crypt", "vdo-vol"),
+    *("iscsi", "rbd", "gcp-pd-move", "openstack-cinder-volume"),
+}
 """A resource that is colocated with one of these joins its group even without an order."""
 DEPENDENCY_TEXTS = {
     "restarts-with": "hacore also restarts {} after a crash of {}",
@@ -73,9 +76,10 @@ class CibServices:
         }
         """In Pacemaker, an asymmetrical or optional order can override a stricter one between the same resources."""
         self._needs = self._reach([*self._list_edges(Bond.WITH), *self._restart_edges])
-        self._awaited = self._reach(self._list_edges(*NEEDS))
+        self.awaited = self._reach(self._list_edges(*NEEDS))
+        """By primitive: itself, and all without which it does not start."""
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}
-        self.stopped = {each for each in self.parts if self._awaited[each] & self._off}
+        self.stopped = {each for each in self.parts if self.awaited[each] & self._off}
         self._optional: set[Primitive] = set()
         self.services: list[ImportedService] = []
         self._names = {each.name for each in self.parts}
@@ -215,7 +219,7 @@ class CibServices:
                 text = "no node is allowed for it, so it is stopped; if you start it, its bans do not apply"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
             elif not member.is_disabled:
-                text = f"it is stopped because of {join_ids(self._awaited[member] & self._off)}; start it separately"
+                text = f"it is stopped because of {join_ids(self.awaited[member] & self._off)}; start it separately"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
 
     def _set_options(self, service: ImportedService) -> None:
@@ -297,7 +301,7 @@ class CibServices:
         restarts = self._reach([*chains, *widen(Bond.REQUIRES)])
         stops = self._reach([*chains, *ends.values(), *widen(Bond.REQUIRES)])
         waits = self._reach([*chains, *ends.values(), *widen(*ORDERS)])
-        restarted, awaited = self._reach(self._restart_edges), self._awaited
+        restarted, awaited = self._reach(self._restart_edges), self.awaited
         for service in self.services:
             more, fewer = {}, {}
             for part in service.members:

@@ -103,12 +103,13 @@ class _SectionTranslator:
             for option in section.options.values():
                 _refuse_unknown(result, option.origin)
         self._add_rules()
-        if sections and not self._files.nodes:
+        origins = [section.origin for section in sections] + [each.origin for each in self._files.settings.values()]
+        if origins and not self._files.nodes:
             text = (
                 "the input does not list the nodes, so these are only the ones that rules name, and a rule that "
                 "Proxmox VE HA ignores for lack of nodes may be in force. Complete the list, or import /etc/pve"
             )
-            result.differ(Origin("list of nodes", sections[0].origin.file, 1), ("nodes",), "nodes_unknown", text)
+            result.differ(Origin("list of nodes", origins[0].file, 1), ("nodes",), "nodes_unknown", text)
         if len(self._files.nodes) == PAIR_SIZE:
             text = "hacore uses no QDevice: two nodes need a witness in store_members, or a fence device each"
             result.differ(next(iter(self._files.nodes.values())), ("nodes",), "two_nodes", text)

@@ -160,11 +160,16 @@ class Translation:
 
 def _may_be_secret(name: str, value: str) -> bool:
     """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
-    is_suspect = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE) and not value.startswith("/")
+    assignments = [(name, value), *re.findall(r"\b(\w+)=(?=([^\s,]+))", value)]
     has_cifs_login = re.search(r"\buser(name)?=[^,%]*%", value)
-    if is_suspect or has_cifs_login:
+    if has_cifs_login or any(_is_suspect(*each) for each in assignments):
         return True
-    return value in {CIBSECRET, MASK} or is_secret(name, value) or has_inline_secret(value)
+    return value in {CIBSECRET, MASK} or has_inline_secret(value)
+
+
+def _is_suspect(name: str, value: str) -> bool:
+    has_hint = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE)
+    return is_secret(name, value) or bool(has_hint and not value.startswith("/"))
 
 
 def _render_remark(remark: Remark) -> list[str]:

@@ -39,6 +39,8 @@ from tests.support.needs import needs
 
 A, B, C = map(dummy, "ABC")
 DISK = primitive("D", "ocf:test:Filesystem")
+MOUNT, PROXY = primitive("data", "systemd:srv.mount"), primitive("proxy", "systemd:haproxy")
+STOPPED = meta(target_role="Stopped")
 ON_TUESDAY = xml("rule", xml("date_expression", xml("date_spec", weekdays=2), operation="date_spec"), score="-INFINITY")
 RICH = make_cib(
     xml(
@@ -167,7 +169,7 @@ def test_damaged_cib_gives_an_error_or_a_valid_file(data: st.DataObject) -> None
 
 def test_no_password_is_printed(tmp_path: Path) -> None:
     secrets = {"passwd": "hunter2", "bindpw": "hunter2", "options": "user=a,password=hunter2", "url": "a://b:hunter2@c"}
-    secrets["cifs"] = "rw,username=a%hunter2"
+    secrets |= {"cifs": "rw,username=a%hunter2", "mount": "user=a,pass=$hunter2", "run_opts": "--env=DB_PW=hunter2"}
     resources = (
         primitive("db", "ocf:test:Db", meta(token="hunter2"), **secrets, hidden="lrm://", password_file="/etc/pw")
         + clone("all", primitive("other", **secrets))
@@ -205,6 +207,16 @@ def test_an_order_after_a_disk_without_a_colocation_is_stated() -> None:
     assert "ocf:A may start on a node without D" in translate(make_cib(A + DISK, order("D", "A"))).render()
 
 
+@pytest.mark.parametrize(
+    ("clones", "between"),
+    [(clone("Y", group("G", MOUNT, PROXY)), ""), (clone("X", MOUNT) + clone("Y", PROXY), order("X", "Y"))],
+    ids=["group", "order"],
+)
+def test_a_service_gets_the_checks_that_its_clone_needs(clones: str, between: str) -> None:
+    rules = translate(make_cib(A + clones, between + colocation("A", "Y"))).rules
+    assert {id_: rule["resources"] for id_, rule in rules.items()} == {"data": ["ocf:A"], "proxy": ["ocf:A"]}
+
+
 def test_the_ban_of_an_outdated_replica_is_kept_and_stated() -> None:
     rule = xml("rule", xml("expression", attribute="#uname", operation="ne", value="n1"), score="-INFINITY")
     result = translate(make_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2))
@@ -235,11 +247,21 @@ def test_no_name_ends_a_comment() -> None:
         (A + B, colocation("A", "B") + colocation("A", "B", "-INFINITY"), "AB"),
         (A + dummy("B", is_managed="false"), order("B", "A"), "AB"),
         (primitive("A", "systemd:nfs") + primitive("B", "systemd:nfs"), "", "AB"),
-        (A + DISK, colocation("A", "D", 1000) + order("D", "A"), "A"),
+        (A + DISK, colocation("A", "D", 1000) + order("D", "A"), "AD"),
+        (A + primitive("D", "ocf:test:Raid1"), colocation("A", "D", 1000) + order("D", "A"), "AD"),
+        (A + DISK, colocation("D", "A", 1000), "AD"),
+        (DISK + xml("bundle", id="X"), colocation("X", "D", 1000), "D"),
+        (DISK + clone("X", primitive("x", "lsb:x")), colocation("D", "X", 1000), ""),
+        (A + drbd("X", resource="D"), colocation("A", "X"), "AD"),
+        (A + B, colocation("A", "B", "-INFINITY", node_attribute="rack"), "AB"),
+        (A + clone("X", group("G", primitive("x", "lsb:x", STOPPED), primitive("y", "lsb:y"))), order("X", "A"), "A"),
+        (primitive("A", "lsb:a", pairs("meta_attributes", {"is-managed": "false"}, ON_TUESDAY)), "", "A"),
+        (primitive("A", "lsb:a", pairs("meta_attributes", {"target-role": "Stopped"}, ON_TUESDAY)), "", "A"),
+        (primitive("A", "lsb:a", pairs("meta_attributes", {"resource-stickiness": 0}, ON_TUESDAY)), "", ""),
         (A + DISK, colocation("D", "A", 1000) + order("D", "A"), "AD"),
         (A + B, colocation("A", "B", 1000) + order("B", "A"), ""),
     ],
-    ids=range(18),
+    ids=range(28),
 )
 def test_service_is_ignored_if_it_cannot_run_safely(resources: str, constraints: str, ignored: str) -> None:
     assert list_ignored(translate(make_cib(resources + C, constraints))) == set(ignored)
@@ -312,7 +334,7 @@ def test_a_level_needs_all_its_devices() -> None:
         primitive("F", "stonith:fence_pdu", port=1, pcmk_host_list="n1,n2"),
         primitive("F", "stonith:fence_pdu"),
         primitive("F", "stonith:fence_sbd", pcmk_host_list="n1"),
-        primitive("F", "stonith:fence_pdu", meta(target_role="Stopped"), pcmk_host_list="n1"),
+        primitive("F", "stonith:fence_pdu", STOPPED, pcmk_host_list="n1"),
     ],
     ids=range(5),
 )

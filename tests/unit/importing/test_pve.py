@@ -112,6 +112,11 @@ def test_single_files_do_not_show_the_nodes(pve: PveDirectory) -> None:
     assert list_findings(result) == [*guests, "different nodes_unknown: list of nodes"]
 
 
+def test_settings_alone_are_stated_to_lack_the_nodes(pve: PveDirectory) -> None:
+    result = translate_proxmox([pve.write("datacenter.cfg", "max_workers: 8")])
+    assert list_findings(result) == ["different nodes_unknown: list of nodes"]
+
+
 def test_guest_on_two_nodes_gets_none_unless_one_has_left(pve: PveDirectory) -> None:
     pve.write("nodes/gone/qemu-server/100.conf", "")
     assert list_findings(pve.translate()) == ["different node_unknown: vm 100"]
