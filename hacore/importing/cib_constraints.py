@@ -176,7 +176,8 @@ class CibConstraints:
             self._cib.accept(element, "it names no service; any node may use a fence device")
             return
         if not any(primitive.is_part for operand in operands for primitive in operand.primitives):
-            raise UntranslatableError("content", "hacore does not run its resources", "enable them on suitable nodes")
+            reason = "hacore does not run its resources, so it does not limit the services that need them"
+            raise UntranslatableError("content", reason, "give these services a rule with the same nodes")
         discovery = element.get("resource-discovery", "always")
         if discovery != "always":
             text = "resource-discovery is left out: every node searches for the service"

@@ -78,6 +78,11 @@ def _read_topology(cib: Cib) -> dict[str, list[CibElement]]:
             cib.accept(level, "it concerns no cluster node")
         for node in nodes:
             topology.setdefault(node, []).append(level)
+    for node, levels in topology.items():
+        if named := [level for level in levels if not level.get("target-pattern")]:
+            topology[node] = named
+            for level in (each for each in levels if each not in named):
+                cib.accept(level, f"it does not apply to {node}, which has levels of its own")
     return topology
 
 
@@ -103,13 +108,17 @@ def _translate_device(cib: Cib, primitive: Primitive, users: list[str]) -> dict[
     """Return the device's table for each node that it switches. ``users`` have it in their topology."""
     agent, origin, given = primitive.agent, primitive.element.origin, primitive.parameters.read_all()
     dropped = {name for name in given if re.fullmatch("pcmk_.*|action|delay|priority|stonith-timeout|provides", name)}
-    parameters = {name: value for name, value in given.items() if name not in dropped}
+    argument = given.get("pcmk_host_argument", "plug")
+    # Pacemaker replaces "dynamic" with the node's plug, as if the parameter were missing.
+    dynamic = {name for name in ("plug", "port", argument) if given.get(name, "").lower() == "dynamic"}
+    parameters = {name: value for name, value in given.items() if name not in dropped | dynamic}
     if reason := _explain_unusable(cib, primitive, parameters):
         raise UntranslatableError("fencing", reason, WATCHDOG_ADVICE)
     plugs = _find_plugs(given, users)
     targets = {node: plugs[node.lower()] or node for node in cib.nodes if node.lower() in plugs}
-    argument = given.get("pcmk_host_argument", "plug")
     has_one_machine = agent in fence_agents.BMC_AGENTS or AGENTS_WITHOUT_PLUG.fullmatch(agent)
+    if has_one_machine and not {"ip", "ipaddr", "plug", "port"} & parameters.keys():
+        raise UntranslatableError("fencing", "it has no address of its own", "add it with `hacore fencing add`")
     is_fixed = has_one_machine or argument == "none" or {"plug", "port", argument} & parameters.keys()
     if not targets or (is_fixed and len(plugs) > 1):
         advice = "give it a pcmk_host_list with only that node, or a pcmk_host_map; or run `hacore fencing add`"
@@ -134,7 +143,7 @@ def _find_plugs(given: dict[str, str], users: list[str]) -> dict[str, str]:
     matches = filter(None, (re.fullmatch("([^:=]+)[:=](.+)", entry) for entry in entries))
     mapped = {match[1].lower(): match[2].replace("\\", "") for match in matches}
     listed = re.findall(r"[^,;\s]+", given.get("pcmk_host_list", ""))
-    names = listed or list(mapped) or users or [given.get("plug", given.get("port", ""))]
+    names = [*listed, *mapped] or users or [given.get("plug", given.get("port", ""))]
     return {name.lower(): mapped.get(name.lower(), "") for name in names}
 
 

@@ -85,9 +85,8 @@ class CibRules:
         element, dependent, bond, primary = relation
         services = self._services
         if dependent.is_part and primary.kind == "check" and bond in NEEDS:
-            for needed in sorted(services.awaited[primary], key=services.primitives.index):
-                if needed.kind == "check":
-                    self._require_check(relation._replace(primary=needed))
+            for needed in sorted(services.needed_checks[primary], key=services.primitives.index):
+                self._require_check(relation._replace(primary=needed))
         elif not (dependent.is_part and primary.is_part):
             self._refuse_without_service(relation)
         elif services.service_of[dependent] is services.service_of[primary]:

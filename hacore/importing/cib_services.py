@@ -15,7 +15,7 @@ from typing import TypeAlias
 
 from hacore.importing.cib_constraints import NEEDS, ORDERS, Bond, CibConstraints
 from hacore.importing.cib_document import INFINITY, Cib, add_scores, choose_name, clean_name, parse_flag
-from hacore.importing.cib_resources import Primitive
+from hacore.importing.cib_resources import DRBD_REPLICAS, Primitive
 from hacore.protocol.requests import JSON
 
 Edge: TypeAlias = tuple[Primitive, Primitive]
@@ -76,10 +76,11 @@ class CibServices:
         }
         """In Pacemaker, an asymmetrical or optional order can override a stricter one between the same resources."""
         self._needs = self._reach([*self._list_edges(Bond.WITH), *self._restart_edges])
-        self.awaited = self._reach(self._list_edges(*NEEDS))
-        """By primitive: itself, and all without which it does not start."""
+        self._awaited = self._reach(self._list_edges(*NEEDS))
+        self.needed_checks = self._reach(edge for edge in self._list_edges(*NEEDS) if edge[1].kind == "check")
+        """By primitive: itself, and the node checks that it needs, also through other checks."""
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}
-        self.stopped = {each for each in self.parts if self.awaited[each] & self._off}
+        self.stopped = {each for each in self.parts if self._awaited[each] & self._off}
         self._optional: set[Primitive] = set()
         self.services: list[ImportedService] = []
         self._names = {each.name for each in self.parts}
@@ -161,6 +162,7 @@ class CibServices:
         group_ids = [parent.id for parent in parents if parent.tag == "group"]
         is_group = len(members) > 1 or bool(group_ids)
         self._rename(members, is_group=is_group)
+        self._compare_replicas(members)
         sid = f"{members[0].kind}:{members[0].name}"
         if is_group or sid in result.services:
             taken = {other.removeprefix("group:") for other in result.services}
@@ -200,6 +202,14 @@ class CibServices:
                     self._constraints.hold([member], f"{member.id} may run under its old name")
             reserved.add(member.name)
 
+    def _compare_replicas(self, members: list[Primitive]) -> None:
+        """State where DRBD may be placed on a node without its disk, because no constraint names its two nodes."""
+        for member in members:
+            nodes = set.intersection(*(self.allowed[each] for each in self.companions[member]))
+            if member.kind == "drbd" and len(nodes) > DRBD_REPLICAS:
+                text = "hacore may choose a node without a replica; add a strict rule with the two nodes that have one"
+                member.differences.append(("replicas", text))
+
     def _set_state(self, service: ImportedService) -> None:
         members, table = service.members, service.table
         nodes = {node for member in members for node in self._running[member]}
@@ -219,7 +229,7 @@ class CibServices:
                 text = "no node is allowed for it, so it is stopped; if you start it, its bans do not apply"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
             elif not member.is_disabled:
-                text = f"it is stopped because of {join_ids(self.awaited[member] & self._off)}; start it separately"
+                text = f"it is stopped because of {join_ids(self._awaited[member] & self._off)}; start it separately"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
 
     def _set_options(self, service: ImportedService) -> None:
@@ -301,7 +311,7 @@ class CibServices:
         restarts = self._reach([*chains, *widen(Bond.REQUIRES)])
         stops = self._reach([*chains, *ends.values(), *widen(Bond.REQUIRES)])
         waits = self._reach([*chains, *ends.values(), *widen(*ORDERS)])
-        restarted, awaited = self._reach(self._restart_edges), self.awaited
+        restarted, awaited = self._reach(self._restart_edges), self._awaited
         for service in self.services:
             more, fewer = {}, {}
             for part in service.members:

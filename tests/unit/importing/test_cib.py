@@ -217,6 +217,18 @@ def test_a_service_gets_the_checks_that_its_clone_needs(clones: str, between: st
     assert {id_: rule["resources"] for id_, rule in rules.items()} == {"data": ["ocf:A"], "proxy": ["ocf:A"]}
 
 
+def test_a_service_gets_no_check_of_a_service_that_may_run_elsewhere() -> None:
+    constraints = colocation("A", "Y") + order("B", "Y") + colocation("B", "X")
+    rules = translate(make_cib(A + B + clone("X", MOUNT) + clone("Y", PROXY), constraints)).rules
+    assert {id_: rule["resources"] for id_, rule in rules.items()} == {"data": ["ocf:B"], "proxy": ["ocf:A"]}
+
+
+@pytest.mark.parametrize(("ban", "is_stated"), [("", True), (location("X", "n3"), False), (location("A", "n3"), False)])
+def test_a_third_node_for_drbd_is_stated(ban: str, is_stated: bool) -> None:
+    result = translate(make_cib(A + drbd("X"), on_drbd("A", "X") + ban))
+    assert any(remark.code == "replicas" for remark in result.remarks) == is_stated
+
+
 def test_the_ban_of_an_outdated_replica_is_kept_and_stated() -> None:
     rule = xml("rule", xml("expression", attribute="#uname", operation="ne", value="n1"), score="-INFINITY")
     result = translate(make_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2))
@@ -327,16 +339,33 @@ def test_a_level_needs_all_its_devices() -> None:
     assert described == [(1, "n1-bmc", None), (2, "a", "1,2"), (2, "b", "1,2")]
 
 
+def test_levels_with_a_pattern_apply_only_to_nodes_without_their_own() -> None:
+    devices = bmc("n1") + primitive("pdu", "stonith:fence_pdu", pcmk_host_map="n1:1;n2:2")
+    levels = [xml("fencing-level", target="n1", index=1, devices="bmc-n1")]
+    levels += [xml("fencing-level", target_pattern="n.*", index=1, devices="pdu")]
+    found = translate(make_cib(devices, "", xml("fencing-topology", *levels, id=None), nodes=2)).fence_devices
+    agents = {node: [table["agent"] for table in tables] for node, tables in found.items()}
+    assert agents == {"n1": ["fence_ipmilan"], "n2": ["fence_pdu"]}
+
+
+@pytest.mark.parametrize("option", [{"pcmk_host_list": "n1"}, {"port": "dynamic"}], ids=["list", "dynamic"])
+def test_each_node_of_the_host_map_gets_its_plug(option: dict[str, str]) -> None:
+    device = primitive("F", "stonith:fence_pdu", pcmk_host_map="n1:1;n2:2", **option)
+    parameters = {node: tables[0]["parameters"] for node, tables in translate(make_cib(device)).fence_devices.items()}
+    assert parameters == {"n1": {"plug": "1"}, "n2": {"plug": "2"}}
+
+
 @pytest.mark.parametrize(
     "device",
     [
         primitive("F", "stonith:fence_ipmilan", ip="a", pcmk_host_list="n1 n2"),
         primitive("F", "stonith:fence_pdu", port=1, pcmk_host_list="n1,n2"),
         primitive("F", "stonith:fence_pdu"),
+        primitive("F", "stonith:fence_ipmilan", pcmk_host_map="n1:192.0.2.1"),
         primitive("F", "stonith:fence_sbd", pcmk_host_list="n1"),
         primitive("F", "stonith:fence_pdu", STOPPED, pcmk_host_list="n1"),
     ],
-    ids=range(5),
+    ids=range(6),
 )
 def test_doubtful_device_is_refused(device: str) -> None:
     result = translate(make_cib(device))
