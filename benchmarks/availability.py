@@ -24,20 +24,20 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from hacore.config.directory import timing_of
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.rules import CheckOfNode, NodeCheck
-from hacore.documents.schema import RULES, Settings, dump
-from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS
-from hacore.lab.pve.pve_tables import pve_timing
-from hacore.lab.sim.cluster_state import list_parts, name_part
-from hacore.lab.sim.faults.fault_injection import assign_round_robin
-from hacore.lab.sim.node_state import Node
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.skip_idle import advance
-from hacore.protocol import properties
-from hacore.protocol.durations import PRESETS, Timing
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import RULES, Settings, dump
+from hacore.core.protocol import properties
+from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.node.config.directory import timing_of
+from hacore.node.config.store_backends import EtcdBackend
+from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS
+from hacore_lab.pve.pve_tables import pve_timing
+from hacore_lab.sim.cluster_state import list_parts, name_part
+from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.skip_idle import advance
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

@@ -18,7 +18,7 @@ from tests.system.engines.lab import EngineMachine
 SCRIPT = """python3 -P - <<'END'
 import pathlib, time
 try:
-    from hacore.testing import ServiceCalls
+    from hacore_lab.testing import ServiceCalls
     create_driver = lambda _, home, node: ServiceCalls(home, node)
 except ImportError:
     from hacore.devices.resources import resource_for as create_driver

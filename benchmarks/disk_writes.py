@@ -26,12 +26,12 @@ from itertools import product
 from pathlib import Path
 
 from benchmarks.failover import export_build
-from hacore.api.node_queries import LocalClusterError, call_cluster
-from hacore.api.store_access import update
-from hacore.config.machine import CONFIG_NAME, open_store
-from hacore.documents.schema import RESOURCES, Resource, status_of
-from hacore.drivers.stores import Store
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.admin.api.node_queries import LocalClusterError, call_cluster
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES, Resource, status_of
+from hacore.node.config.machine import CONFIG_NAME, open_store
+from hacore.node.stores import Store
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, hacore_command, kill_processes
 from tests.support.etcd.member import one_member, wait_for_answer
 from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster

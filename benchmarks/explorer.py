@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.checks.safety import build_checked_model
 from model_check.explore import explore
 from model_check.language.ground import GroundModel

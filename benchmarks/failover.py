@@ -29,7 +29,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from hacore.protocol.durations import PRESETS
+from hacore.core.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import BOOT_S, NamespaceCluster

@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 from benchmarks.pacemaker.clusters import HacoreCluster
-from hacore.protocol.durations import PRESETS
+from hacore.core.protocol.durations import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
 
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     MEMBERS,
     RESOURCES,
@@ -36,15 +36,15 @@ from hacore.documents.schema import (
     dump,
     lrm_key,
 )
-from hacore.drivers.services import describe_service
-from hacore.lab.pve.lockstep_simulator import LockstepSimulator
-from hacore.lab.sim.scenario_format import read_scenario
-from hacore.lab.sim.simulator_core import first_difference
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.dry_run import simulate_round
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.dry_run import simulate_round
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore.services import describe_service
+from hacore_lab.pve.lockstep_simulator import LockstepSimulator
+from hacore_lab.sim.scenario_format import read_scenario
+from hacore_lab.sim.simulator_core import first_difference
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))
 """Pairs of the number of nodes and the number of services."""

@@ -2,7 +2,7 @@
 
 import sys
 
-from hacore.runtime.programs import import_without_gc, run_program
+from hacore.node.runtime.programs import import_without_gc, run_program
 
 if __name__ == "__main__" and not run_program(sys.argv[1:]):
-    import_without_gc("hacore.cli").main()
+    import_without_gc("hacore.admin.cli").main()

@@ -13,7 +13,7 @@
 (* Part II has one section per optional feature; each can be skipped.                   *)
 (* Part III puts the steps together. Module Properties states what must hold.           *)
 (*                                                                                      *)
-(* The comment beside a step names the rows of the tables in hacore/protocol that it    *)
+(* The comment beside a step names the rows of the tables in hacore/core/protocol that it    *)
 (* represents. Some small definitions exist so that module Weakened can replace them.   *)
 (*                                                                                      *)
 (* Request ids, fencing tokens and generations (the numbers of requests for release)    *)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local.demo import TIMING
+from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 
 

@@ -8,7 +8,7 @@ command -v dh > /dev/null || { echo "debhelper is missing; run: apt-get install 
 version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' hacore/__init__.py)
 rm -rf build/deb
 mkdir -p build/deb/source dist
-tar -c --exclude __pycache__ *.md *.toml constraints.txt LICENSE diagrams docs hacore model_check packaging spec tools |
+tar -c --exclude __pycache__ *.md *.toml constraints.txt LICENSE diagrams docs hacore hacore_lab model_check packaging spec tools |
     tar -xC build/deb/source
 cp -r packaging/debian build/deb/source
 cat > build/deb/source/debian/changelog <<END

@@ -15,25 +15,25 @@ from pathlib import Path
 
 import grimp
 
-NODE_PACKAGES = ("hacore.runtime", "hacore.drivers.services")
+NODE_PACKAGES = ("hacore.node.runtime", "hacore.services")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
-SIMULATOR = "hacore.lab.sim.faults.fault_injection"
-VERDICT_PACKAGES = ("hacore.evidence.", "hacore.operations.")
+SIMULATOR = "hacore_lab.sim.faults.fault_injection"
+VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
 
 NOT_NEEDED_FOR_SAFETY = {
     "they record, report and monitor, and no safety property depends on their output": (
-        "explain.*",
-        "trace.*",
-        "reports.*",
+        "node.history.*",
+        "node.trace.*",
+        "node.reports.*",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
-        "drivers.check_runner",
+        "services.check_runner",
     ),
-    "they serve operators' commands, and no daemon calls them": ("drivers.stores.etcd_admin",),
+    "they serve operators' commands, and no daemon calls them": ("node.stores.etcd_admin",),
     "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
-        "drivers.stores.pmxcfs*",
-        "drivers.stores.sqlite",
-        "drivers.watchdogs.emulated",
+        "node.stores.pmxcfs*",
+        "node.stores.sqlite",
+        "node.watchdogs.emulated",
     ),
 }
 """Patterns of modules below ``hacore``, by the reason."""
@@ -58,7 +58,7 @@ def is_needed_for_safety(module: str) -> bool:
 
 
 def count_lines(modules: Iterable[str]) -> Counter[str]:
-    """Return the lines of these modules by package, and by kind for drivers."""
+    """Return the lines of these modules by package."""
     lines = Counter[str]()
     for module in modules:
         path = Path(*module.split("."))
@@ -69,7 +69,7 @@ def count_lines(modules: Iterable[str]) -> Counter[str]:
 
 
 def build_graph() -> grimp.ImportGraph:
-    return grimp.build_graph("hacore", exclude_type_checking_imports=True, cache_dir=None)
+    return grimp.build_graph("hacore", "hacore_lab", exclude_type_checking_imports=True, cache_dir=None)
 
 
 def main() -> None:
@@ -78,7 +78,7 @@ def main() -> None:
     print(f'"Never twice" depends on {lines.total():,} lines that the simulator does not run:')
     print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.most_common()))
     if verdicts := sorted(module for module in unsimulated if module.startswith(VERDICT_PACKAGES)):
-        sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore/lab/sim")
+        sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore_lab/sim")
 
 
 if __name__ == "__main__":

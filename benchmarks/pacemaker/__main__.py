@@ -26,8 +26,8 @@ from benchmarks.failover import export_build
 from benchmarks.pacemaker.clusters import Cluster, HacoreCluster, PacemakerCluster
 from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SYSTEMS, THIS, Cell, Result, evaluate, format_markdown
 from benchmarks.pacemaker.trials import TRIALS, Run
+from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
-from hacore.protocol.durations import PRESETS
 from tests.support.clusters.process_cluster import ROOT
 
 BOOT_S = 2.0

@@ -16,8 +16,8 @@ from typing import TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
-from hacore.lab.local import overlap_detector
 from hacore.linux.control_group import ControlGroup, find_cgroup
+from hacore_lab.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 

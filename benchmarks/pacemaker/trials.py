@@ -17,9 +17,9 @@ from typing import Any, TypeAlias
 from benchmarks.pacemaker.clusters import MONITOR_S, Cluster, HacoreCluster
 from benchmarks.pacemaker.operations import grow_cluster, isolate_full_node, time_planned_operations
 from benchmarks.pacemaker.usage import count_memory, count_work
+from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import is_idle, thread_dirs
-from hacore.protocol.durations import PRESETS
 
 Figures: TypeAlias = dict[str, float]
 

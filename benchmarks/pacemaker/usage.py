@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.lab.local import overlap_detector
 from hacore.linux.procfs import read_file
+from hacore_lab.local import overlap_detector
 
 CPUCLOCK_SCHED = 2  # include/linux/posix-timers_types.h
 

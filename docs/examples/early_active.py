@@ -10,9 +10,9 @@ is left alone until an LRM with lock and watchdog has reported on it. hacore's o
 
 from dataclasses import replace
 
-from hacore.protocol.table import Row
-from hacore.protocol.tables.lrm_table import FROZEN_SERVICES, LRM, MODE_ACTIVE, SET_MODE_ACTIVE
-from hacore.protocol.tables.service_table import DISARMING, LRM_GUARDS, SERVICE
+from hacore.core.protocol.table import Row
+from hacore.core.protocol.tables.lrm_table import FROZEN_SERVICES, LRM, MODE_ACTIVE, SET_MODE_ACTIVE
+from hacore.core.protocol.tables.service_table import DISARMING, LRM_GUARDS, SERVICE
 
 PUBLISH_ACTIVE = Row(
     "lrm.wait.set_mode_active",

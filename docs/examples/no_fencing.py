@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from hacore.protocol.tables.service_table import NODE_LOST, SERVICE
+from hacore.core.protocol.tables.service_table import NODE_LOST, SERVICE
 
 NO_FENCING = replace(
     SERVICE,

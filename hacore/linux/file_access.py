@@ -10,7 +10,7 @@ import os
 import stat
 from pathlib import Path
 
-from hacore.errors import InvalidInputError
+from hacore.core.errors import InvalidInputError
 
 
 class SecretFileError(InvalidInputError):

@@ -16,7 +16,7 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.errors import RefusedError
+from hacore.core.errors import RefusedError
 from hacore.linux.file_access import open_lock_file
 
 

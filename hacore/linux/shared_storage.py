@@ -3,7 +3,7 @@
 The kernel still delivers the writes of a killed process, possibly minutes later and over the data of its successor. No
 interface shows all such writes, nor which service has made them. So the question is asked for the whole machine, and
 storage counts as shared unless it is in memory or on the disks of the system. The search can still miss storage, so an
-empty result proves nothing: see :mod:`hacore.evidence.reset`.
+empty result proves nothing: see :mod:`hacore.core.evidence.reset`.
 
 Only /proc and /sys are read for that, which answer even if the storage does not.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from contextlib import suppress
 
-from hacore.errors import OperationFailedError
+from hacore.core.errors import OperationFailedError
 
 
 def run_program(*command: str, timeout_s: float | None = None) -> bool:

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
 from model_check.checks.safety import build_checked_model, config_figures, counterexamples

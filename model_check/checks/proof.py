@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.checks.safety import build_checked_model, counterexamples
 from model_check.explore import explore
 from model_check.language.ground import GroundModel

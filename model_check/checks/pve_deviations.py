@@ -7,8 +7,8 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Row
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Row
 from model_check.checks.liveness import StallSearch, lasso_counterexample
 from model_check.checks.safety import counterexamples, find_violation
 from model_check.explore import explore

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from hacore.protocol.table import Row, Table
+from hacore.core.protocol.table import Row, Table
 from model_check.models import MODELLED_TABLES
 from model_check.models.configs import LONG_CONFIGS, ModelConfig
 from model_check.models.fields import PLANNED_TABLES

@@ -13,8 +13,8 @@ from multiprocessing import Pipe
 from pathlib import Path
 from typing import NamedTuple
 
-from hacore.protocol.catalog import TABLES, declared_names, export
-from hacore.protocol.table import Table
+from hacore.core.protocol.catalog import TABLES, declared_names, export
+from hacore.core.protocol.table import Table
 from model_check.background import background_pool
 from model_check.cache import INPUT_DIRS, ResultCache, digest, digest_program
 from model_check.checks.liveness import (

@@ -6,8 +6,8 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import (
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import (
     FORCED_IN_PRIVATE,
     NO_DEADLOCK,
     NO_LOST_WRITE,
@@ -16,7 +16,7 @@ from hacore.protocol.properties import (
     ONE_STORE,
     TRUE_CONFIRMATION,
 )
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
 from model_check.explore import Exploration, Progress, explore

@@ -11,8 +11,8 @@ from operator import and_, or_
 from pathlib import Path
 from typing import Any
 
-from hacore.protocol.catalog import TABLES, declared_names, guard_to_dict
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.core.protocol.catalog import TABLES, declared_names, guard_to_dict
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 
 GUARD_SYNTAX = "write names of facts with & | ~ and parentheses, or 'always'"
 
@@ -168,7 +168,7 @@ def _convert_syntax(node: ast.expr, facts: Mapping[str, Fact]) -> Guard:
 
 
 def _parse_tree(tree: Mapping[str, Any], facts: Mapping[str, Fact]) -> Guard:
-    """Parse a guard as :func:`hacore.protocol.catalog.guard_to_dict` writes it."""
+    """Parse a guard as :func:`hacore.core.protocol.catalog.guard_to_dict` writes it."""
     match tree:
         case {"fact": str(name)}:
             return _find_fact(name, facts)

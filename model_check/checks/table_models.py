@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Fact, Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Fact, Table
 from model_check.cache import digest
 from model_check.checks.reachability import UNREACHABLE_ROWS
 from model_check.language.model import FALSE, TRUE

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
 from model_check.language.model import Field, Model, Premise
 from model_check.models import worker
 from model_check.models.configs import ANY_POLICY, SHUTDOWN_POLICIES, ModelConfig

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from hacore.protocol.table import Fact
-from hacore.protocol.tables import crm_table, lrm_table, service_table, worker_table
+from hacore.core.protocol.table import Fact
+from hacore.core.protocol.tables import crm_table, lrm_table, service_table, worker_table
 
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",

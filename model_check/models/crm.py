@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from hacore.protocol.tables import GRANTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.tables import crm_table as protocol
+from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.core.protocol.tables import crm_table as protocol
 from model_check.language.model import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes

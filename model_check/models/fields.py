@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.language.expr import TRUE, Expr, Type, any_of
 from model_check.language.model import (
     BOOL,

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hacore.protocol.tables import crm_table
+from hacore.core.protocol.tables import crm_table
 from model_check.language.model import BOOL, TIMER_OFF, Context, Expr, Field, Model, Ref, Timer, every, has_passed, ite
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import Dimensions

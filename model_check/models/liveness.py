@@ -16,9 +16,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import combinations
 
-from hacore.protocol import properties
-from hacore.protocol.table import ALWAYS, Fact, Row, Table
-from hacore.protocol.tables import crm_table, disarm_table, lrm_table, service_table
+from hacore.core.protocol import properties
+from hacore.core.protocol.table import ALWAYS, Fact, Row, Table
+from hacore.core.protocol.tables import crm_table, disarm_table, lrm_table, service_table
 from model_check.explore.fair_cycles import Fairness
 from model_check.language.ground import GroundModel
 from model_check.language.model import TRUE, Context, Expr, every, some

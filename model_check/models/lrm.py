@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
-from hacore.protocol.table import Action, Fact
-from hacore.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from hacore.protocol.tables import lrm_table as protocol
-from hacore.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
+from hacore.core.protocol.table import Action, Fact
+from hacore.core.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.core.protocol.tables import lrm_table as protocol
+from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 from model_check.language.model import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, any_of, every, is_ahead, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from itertools import filterfalse
 
-from hacore.protocol.table import Action, Fact, Row, Table
-from hacore.protocol.tables import (
+from hacore.core.protocol.table import Action, Fact, Row, Table
+from hacore.core.protocol.tables import (
     FENCED,
     MAINTENANCE_REQUESTED,
     SERVICES_MAY_HAVE_MOVED,

@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from hacore.protocol import durations, properties
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import PropertyDeclaration
-from hacore.protocol.table import Action, Fact, Row, Table
-from hacore.protocol.tables import watchdog_table as protocol
+from hacore.core.protocol import durations, properties
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import PropertyDeclaration
+from hacore.core.protocol.table import Action, Fact, Row, Table
+from hacore.core.protocol.tables import watchdog_table as protocol
 from model_check.language.model import (
     BOOL,
     FALSE,
@@ -59,7 +59,7 @@ REPLY_ACTIONS = frozenset({protocol.ACCEPT, protocol.REFUSE})
 
 @dataclass(frozen=True)
 class MultiplexerConfig:
-    """The number of clients, and durations in ticks, named as in :mod:`hacore.protocol.durations`."""
+    """The number of clients, and durations in ticks, named as in :mod:`hacore.core.protocol.durations`."""
 
     clients: int = 2
     watchdog_s: int = 3

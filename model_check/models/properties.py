@@ -1,7 +1,7 @@
 """The formulas of the safety properties, and of what must be possible, over the state of the model.
 
 The same formulas are explored, proved and printed for TLC. Names and sentences are those of
-:mod:`hacore.protocol.properties`; liveness is in :mod:`model_check.models.liveness`.
+:mod:`hacore.core.protocol.properties`; liveness is in :mod:`model_check.models.liveness`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from hacore.protocol import properties
+from hacore.core.protocol import properties
 from model_check.language.model import Context, Expr, Model, every, implies, some
 from model_check.models.fields import Dimensions
 

@@ -18,10 +18,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.protocol.table import Table
-from hacore.protocol.tables import GRANTED
-from hacore.protocol.tables import replica_table as protocol
+from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import GRANTED
+from hacore.core.protocol.tables import replica_table as protocol
 from model_check.language.model import (
     BOOL,
     TRUE,

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.language.model import Action, Context, Enum, Expr, Field, Model, Update, lift
 from model_check.models import build_cluster_model
 from model_check.models.configs import DEFAULT_CONFIGS as ORDINARY

@@ -18,8 +18,8 @@ from functools import lru_cache, partial
 from itertools import filterfalse
 from typing import TypeAlias
 
-from hacore.protocol.table import ALWAYS, Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, Table
-from hacore.protocol.tables import QUORATE
+from hacore.core.protocol.table import ALWAYS, Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, Table
+from hacore.core.protocol.tables import QUORATE
 from model_check.language.expr import conjunction, disjunction, negation
 from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, Model, all_of, symbols
 

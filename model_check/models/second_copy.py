@@ -7,9 +7,9 @@ changes between its last read and the stop: an operator's start, or an arrival, 
 
 from __future__ import annotations
 
-from hacore.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS
-from hacore.protocol.table import Table
-from hacore.protocol.tables import copy_table as protocol
+from hacore.core.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import copy_table as protocol
 from model_check.language.model import BOOL, FALSE, TRUE, Context, Domain, Enum, Expr, Field, Model
 from model_check.models.rows import ActionOutcome, Effect, TableSemantics, add_rows
 

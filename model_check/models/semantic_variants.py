@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from hacore.protocol.tables import crm_table, lrm_table
+from hacore.core.protocol.tables import crm_table, lrm_table
 from model_check.language.model import (
     BOOL,
     TRUE,

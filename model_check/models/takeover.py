@@ -16,9 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
-from hacore.protocol.table import Table
-from hacore.protocol.tables import takeover_table as protocol
+from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import takeover_table as protocol
 from model_check.language.model import BOOL, Context, Enum, Expr, Field, Model, every, implies, ite, lift
 from model_check.models.replica import NODE, PAIR, add_node_actions, is_in_pair, peer_of
 from model_check.models.rows import UNKNOWN, ActionOutcome, Effect, TableSemantics, add_rows, unknown_if

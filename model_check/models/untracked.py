@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from hacore.protocol.table import Fact
-from hacore.protocol.tables import disarm_table, lrm_table, service_table, worker_table
+from hacore.core.protocol.table import Fact
+from hacore.core.protocol.tables import disarm_table, lrm_table, service_table, worker_table
 from model_check.language.model import TRUE, Context, Expr, Ref, some
 from model_check.models.rows import UNKNOWN, TableSemantics, ThreeValued, Truth, unknown_if
 

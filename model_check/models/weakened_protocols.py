@@ -1,7 +1,7 @@
 """Weakened protocols: what would go wrong if hacore lacked one of its safeguards.
 
 A weakened protocol consists of hacore's tables with some rows replaced, and a script: a run that violates a safety
-property. Where Proxmox VE HA has exactly such rows, they are taken from :mod:`hacore.lab.pve`.
+property. Where Proxmox VE HA has exactly such rows, they are taken from :mod:`hacore_lab.pve`.
 :mod:`model_check.proof.timing_conditions` derives for which durations the run is possible, and the explorer finds such
 a run without the script. The changes are minimal: where several safeguards prevent the same failure, all of them are
 removed.
@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore.lab.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
+from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
+from hacore_lab.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
 from model_check.language.model import Model
 from model_check.language.script import Script
 from model_check.models import build_cluster_model
@@ -84,7 +84,7 @@ def substitute_rows(table: Table, rows: RowReplacements, *states: State) -> dict
 
 
 def pve_tables(name: str) -> dict[str, Table]:
-    """Return the tables that one of the substitutions of :mod:`hacore.lab.pve` changes."""
+    """Return the tables that one of the substitutions of :mod:`hacore_lab.pve` changes."""
     return {
         table.name: table
         for table in apply_substitutions(TABLES, SUBSTITUTIONS_BY_NAME[name]).values()

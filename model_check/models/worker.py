@@ -10,8 +10,8 @@ modelled. A worker behaves for an urgent move as for one that is not locked, and
 
 from __future__ import annotations
 
-from hacore.protocol.table import Action
-from hacore.protocol.tables import worker_table as protocol
+from hacore.core.protocol.table import Action
+from hacore.core.protocol.tables import worker_table as protocol
 from model_check.language.model import FALSE, TRUE, Context, Expr, ite
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import OUTCOMES, Dimensions

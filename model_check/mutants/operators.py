@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from functools import cache, reduce
 from operator import and_
 
-from hacore.protocol.catalog import TABLES, flatten
-from hacore.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
-from hacore.protocol.tables.service_table import ASSIGN_HOLDER
+from hacore.core.protocol.catalog import TABLES, flatten
+from hacore.core.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
+from hacore.core.protocol.tables.service_table import ASSIGN_HOLDER
 from model_check.models import MODELLED_TABLES
 
 NEVER = ~ALWAYS

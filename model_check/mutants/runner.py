@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.explore import Exploration, explore, prepare_engine
 from model_check.explore.result import State
 from model_check.models.properties import SAFETY_PROPERTIES

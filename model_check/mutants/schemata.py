@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any
 
-from hacore.protocol.table import ALWAYS, Row, Table
+from hacore.core.protocol.table import ALWAYS, Row, Table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Enum, Field, Model, any_of
 from model_check.models import build_cluster_model

@@ -1,6 +1,6 @@
 """Find mistakes in tables with a solver.
 
-:class:`hacore.protocol.table.Table` checks everything that one row shows. The lint checks rows together:
+:class:`hacore.core.protocol.table.Table` checks everything that one row shows. The lint checks rows together:
 
 - *shadowed*: the rows above cover every case in which the row's guard holds, so it never fires;
 - *redundant fact*: a fact in a guard makes no difference, whether it is true or false;
@@ -25,7 +25,7 @@ from typing import TypeAlias
 
 import z3
 
-from hacore.protocol.table import ALWAYS, Action, And, Fact, Guard, Not, Or, Row, Table
+from hacore.core.protocol.table import ALWAYS, Action, And, Fact, Guard, Not, Or, Row, Table
 
 FactOrAction: TypeAlias = Fact | Action
 

@@ -1,6 +1,6 @@
 """Compute the shortest safe timeouts with Z3, in exact fractions, and show what goes wrong below them.
 
-The requirements are the formulas of :mod:`hacore.protocol.durations`, applied to Z3 terms. A model of two clocks
+The requirements are the formulas of :mod:`hacore.core.protocol.durations`, applied to Z3 terms. A model of two clocks
 confirms that they are sufficient and necessary. Both clocks may be wrong by at most ``drift``: one determines when the
 lock's owner ends its services, the other when another node may take the lock. :func:`find_early_takeover` returns
 a run in which the lock is taken too early. Such a run exists exactly when the safety inequality does not hold.
@@ -16,8 +16,8 @@ from typing import Any
 
 import z3
 
-from hacore.protocol import durations
-from hacore.protocol.durations import REQUIREMENTS, TimingError
+from hacore.core.protocol import durations
+from hacore.core.protocol.durations import REQUIREMENTS, TimingError
 
 INPUT_SETTINGS = (
     *("outage_s", "round_s", "heartbeat_s", "call_timeout_s", "missed_rounds"),

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
 from model_check.language.model import Model
 from model_check.models import build_cluster_model
 from model_check.models.configs import ANY_POLICY, EVENTS, ModelConfig

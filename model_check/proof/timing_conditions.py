@@ -15,7 +15,7 @@ from typing import TypeAlias
 
 import z3
 
-from hacore.protocol.durations import Timing
+from hacore.core.protocol.durations import Timing
 from model_check.language.model import Premise
 from model_check.models import build_cluster_model
 from model_check.models.weakened_protocols import WeakenedProtocol

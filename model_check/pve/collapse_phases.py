@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from hacore.protocol.table import ALWAYS, Row, Table
-from hacore.protocol.tables import service_table
+from hacore.core.protocol.table import ALWAYS, Row, Table
+from hacore.core.protocol.tables import service_table
 
 NODE_CHANGING_ACTIONS = frozenset(
     {service_table.ASSIGN_TARGET_NODE, service_table.ASSIGN_FOUND_NODE, service_table.ADOPT_CONFIGURED_NODE}

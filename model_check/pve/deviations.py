@@ -1,6 +1,6 @@
 """What would happen if hacore did one thing as Proxmox VE HA does: a verdict on each substitution.
 
-Each substitution of :mod:`hacore.lab.pve`, applied to hacore's tables by itself, violates a safety property,
+Each substitution of :mod:`hacore_lab.pve`, applied to hacore's tables by itself, violates a safety property,
 violates a liveness property, or is harmless. :mod:`model_check.checks.pve_deviations` checks these verdicts: the
 explorer finds a violating run in a small configuration, and Z3 proves most harmless ones safe for any number of nodes,
 services and masters.
@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore.lab.pve.substitution import Substitution, apply_substitutions
-from hacore.protocol import properties
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.protocol import properties
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
+from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
+from hacore_lab.pve.substitution import Substitution, apply_substitutions
 from model_check.language.model import Context, Expr
 from model_check.language.script import Script
 from model_check.models.configs import ModelConfig
@@ -285,4 +285,4 @@ DEVIATIONS: tuple[Deviation, ...] = (
     ProvedHarmless("placement reported", "Some events are repeated."),
     ProvedHarmless("highest priority only", "A service may stay down although a node could run it."),
 )
-"""In the order of the substitutions in :mod:`hacore.lab.pve`."""
+"""In the order of the substitutions in :mod:`hacore_lab.pve`."""

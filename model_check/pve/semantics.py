@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from hacore.lab.pve import substitution
-from hacore.protocol.table import Action, Fact, Table
-from hacore.protocol.tables import lrm_table
-from hacore.protocol.tables.service_table import NEW_REQUEST_ID
+from hacore.core.protocol.table import Action, Fact, Table
+from hacore.core.protocol.tables import lrm_table
+from hacore.core.protocol.tables.service_table import NEW_REQUEST_ID
+from hacore_lab.pve import substitution
 from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
 from model_check.models.lrm import LrmSemantics, involves_node

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from hacore.protocol.table import Row, Table
+from hacore.core.protocol.table import Row, Table
 
 OVERVIEW_SEPARATOR = ": "
 """Follows the table's name in the title of an overview, a diagram of the states that operators see."""

@@ -13,7 +13,7 @@ from textwrap import wrap
 from typing import TypeAlias
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.report.outcome import Check, Figure, Step, Verdict, Violation, worst_verdict
 
@@ -304,14 +304,14 @@ def find_row_source(row: str) -> tuple[str, int] | None:
     if name not in TABLES:
         return None
     matches = [(weight, line) for pattern, weight, line in _row_id_patterns(name) if re.fullmatch(pattern, row)]
-    return (f"hacore/protocol/tables/{name}_table.py", max(matches)[1]) if matches else None
+    return (f"hacore/core/protocol/tables/{name}_table.py", max(matches)[1]) if matches else None
 
 
 @cache
 def _row_id_patterns(name: str) -> tuple[tuple[str, int, int], ...]:
     """Find the row ids in a table's module: a pattern, its number of literal characters, and the line."""
     patterns = []
-    for node in ast.walk(ast.parse(files("hacore.protocol.tables").joinpath(f"{name}_table.py").read_text())):
+    for node in ast.walk(ast.parse(files("hacore.core.protocol.tables").joinpath(f"{name}_table.py").read_text())):
         match node:
             case ast.Call(func=ast.Name(id="Row"), args=[ast.Constant(value=str(text)) as first, *_]):
                 patterns.append((re.escape(text), len(text), first.lineno))

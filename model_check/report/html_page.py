@@ -7,15 +7,15 @@ from importlib.resources import files
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from hacore.errors import HacoreError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.errors import HacoreError
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
 from model_check.report import formats
 from model_check.report.diagrams import Diagrams
 from model_check.report.outcome import Check, worst_verdict
 from model_check.report.playback import play_violations
 
-STATIC = files("hacore") / "web" / "static"
+STATIC = files("hacore") / "admin" / "web" / "static"
 PLAYER_MODULES = ("dom.js", "diagram.js", "player.js")
 """They import only each other, so they are one module when joined without their imports."""
 TEMPLATES = Environment(loader=PackageLoader("model_check", "report"), autoescape=True, undefined=StrictUndefined)
@@ -55,7 +55,7 @@ def as_html(
 def _draw(tables: Mapping[str, Table]) -> dict[str, str]:
     """Draw the tables, which may differ from hacore's own. Returns nothing if Graphviz is not installed."""
     try:
-        from hacore.lab.diagrams import dot, render  # noqa: PLC0415 - another extra
+        from hacore_lab.diagrams import dot, render  # noqa: PLC0415 - another extra
 
         sources = {name: source for table in tables.values() for name, source in dot.dot_sources(table).items()}
         return {name: render.render_svg(source) for name, source in sources.items()}

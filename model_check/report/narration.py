@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from hacore.protocol import properties
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Fact, Row, Table
-from hacore.protocol.tables import service_table
+from hacore.core.protocol import properties
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Fact, Row, Table
+from hacore.core.protocol.tables import service_table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Field
 from model_check.language.state_encoding import Instance

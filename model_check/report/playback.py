@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hacore.protocol.table import Machine, Table
+from hacore.core.protocol.table import Machine, Table
 from model_check.report.diagrams import Diagrams
 from model_check.report.formats import rows_of, step_title, summarise_violation
 from model_check.report.outcome import Step, Violation

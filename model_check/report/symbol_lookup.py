@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from hacore.protocol.table import Action, Fact
+from hacore.core.protocol.table import Action, Fact
 
 MODEL_PACKAGE = "model_check.models"
 
@@ -31,10 +31,10 @@ def find_places(name: Fact | Action) -> list[Place]:
     """Every place of a fact or an action: its declaration first, its model last."""
     role = "computed" if isinstance(name, Fact) else "carried out"
     searches = [
-        ("declared", _index("hacore.protocol", _declarations)),
-        (role, _index("hacore.daemons", _bindings)),
-        (role, _index("hacore.manager", _bindings)),
-        (role, _index("hacore.runtime", _bindings)),
+        ("declared", _index("hacore.core.protocol", _declarations)),
+        (role, _index("hacore.core.daemons", _bindings)),
+        (role, _index("hacore.core.manager", _bindings)),
+        (role, _index("hacore.node.runtime", _bindings)),
         ("modelled", _index(MODEL_PACKAGE, _bindings)),
     ]
     if name.name not in searches[-1][1]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Protocol
 
-from hacore.protocol.table import Table
+from hacore.core.protocol.table import Table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Model
 from model_check.tla import module_writer, tlc

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from hacore.lab.trace_check.refinement import find_services, to_spec_trace
-from hacore.trace.reader import merge_traces, read_traces
+from hacore.node.trace.reader import merge_traces, read_traces
+from hacore_lab.trace_check.refinement import find_services, to_spec_trace
 from model_check.tla.spec import run_spec
 
 STEPS_MODULE = "TraceSteps"

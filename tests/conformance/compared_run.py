@@ -6,13 +6,13 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from hacore.daemons.lrm import Lrm
-from hacore.lab.sim.faults.fault_injection import ALL_KINDS, FaultRun
-from hacore.lab.sim.node_state import Deferral, Node, SimProcess
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.requests import Committed, Conflict, Job, Request, RequestGenerator, Sleep, Transact
-from hacore.protocol.table import Row
-from hacore.protocol.tables import crm_table, lrm_table
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.protocol.requests import Committed, Conflict, Job, Request, RequestGenerator, Sleep, Transact
+from hacore.core.protocol.table import Row
+from hacore.core.protocol.tables import crm_table, lrm_table
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS, FaultRun
+from hacore_lab.sim.node_state import Deferral, Node, SimProcess
+from hacore_lab.sim.simulator import Simulator
 from tests.conformance.comparison import Comparison
 from tests.conformance.crm_monitor import CrmMonitor
 from tests.conformance.monitor import ModelRun, Monitor

@@ -8,12 +8,11 @@ from functools import cache
 from typing import Any
 from unittest.mock import patch
 
-from hacore.documents.schema import STATUS, commands_of
-from hacore.lab.sim.node_state import SimProcess
-from hacore.manager.round_state import RoundState
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key
-from hacore.protocol.requests import (
+from hacore.core.documents.schema import STATUS, commands_of
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key
+from hacore.core.protocol.requests import (
     CollectLeaseRequests,
     CollectPowerOutcomes,
     PowerOff,
@@ -21,9 +20,10 @@ from hacore.protocol.requests import (
     RowFired,
     SendAgreement,
 )
-from hacore.protocol.table import CompiledTable, DecisionNode, Match, build_tree
-from hacore.protocol.tables import GRANTED, HEARTBEAT, node_table
-from hacore.protocol.tables import crm_table as protocol
+from hacore.core.protocol.table import CompiledTable, DecisionNode, Match, build_tree
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, node_table
+from hacore.core.protocol.tables import crm_table as protocol
+from hacore_lab.sim.node_state import SimProcess
 from model_check.language.model import Action, symbols
 from model_check.models.master_plans import changes_record, relies_on_lock
 from tests.conformance.documents import Documents, is_listed

@@ -6,9 +6,9 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Any
 
-from hacore.documents.schema import RESOURCES, STATUS, lrm_key, lrm_of, resources_of, status_of
-from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
-from hacore.protocol.requests import Snapshot
+from hacore.core.documents.schema import RESOURCES, STATUS, lrm_key, lrm_of, resources_of, status_of
+from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
+from hacore.core.protocol.requests import Snapshot
 from tests.conformance.formulas import Values
 
 

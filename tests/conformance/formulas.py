@@ -10,9 +10,9 @@ from itertools import product
 from math import inf
 from typing import Any, TypeAlias
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Fact, FactSource
-from hacore.protocol.tables import QUORATE
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Fact, FactSource
+from hacore.core.protocol.tables import QUORATE
 from model_check.language.expr import Expr, Timer, all_of, any_of, value_of
 from model_check.language.model import Action, Field, Model, symbols
 from model_check.models import build_cluster_model, declare_cluster

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hacore.protocol.requests import NO_ANSWER
+from hacore.core.protocol.requests import NO_ANSWER
 from tests.conformance.comparison import Difference, Disagreement
 
 

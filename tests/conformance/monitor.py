@@ -10,11 +10,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.requests import Clock, Committed, Read, Request, RowFired, Snapshot, Transact
-from hacore.protocol.table import FactSource, Row
-from hacore.protocol.tables import QUORATE
+from hacore.core.protocol.requests import Clock, Committed, Read, Request, RowFired, Snapshot, Transact
+from hacore.core.protocol.table import FactSource, Row
+from hacore.core.protocol.tables import QUORATE
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.simulator import Simulator
 from model_check.language.model import Action
 from model_check.models.rows import skip_internal_states
 from tests.conformance.comparison import Comparison, Disagreement

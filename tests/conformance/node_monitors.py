@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from hacore.documents.schema import lrm_key
-from hacore.lab.sim.node_state import SimProcess
-from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.requests import (
+from hacore.core.documents.schema import lrm_key
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import (
     Accepted,
     CloseWatchdog,
     CollectOutcomes,
@@ -26,7 +25,8 @@ from hacore.protocol.requests import (
     RowFired,
     Spawn,
 )
-from hacore.protocol.tables import lrm_table as protocol
+from hacore.core.protocol.tables import lrm_table as protocol
+from hacore_lab.sim.node_state import SimProcess
 from model_check.models.lrm import JOB_KIND_BY_STATE
 from tests.conformance.documents import Documents, is_listed
 from tests.conformance.formulas import NO_TIME, Binding, Values, place

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.faults.fault_injection import TIMING
-from hacore.lab.sim.node_links import fencing_setting
-from hacore.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
-from hacore.protocol.requests import PowerOutcome
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
+from hacore.core.protocol.requests import PowerOutcome
+from hacore_lab.sim.faults.fault_injection import TIMING
+from hacore_lab.sim.node_links import fencing_setting
 from tests.conformance.compared_run import Monitors
 from tests.conformance.comparison import Comparison
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

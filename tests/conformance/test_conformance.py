@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.language.expr import FALSE, TRUE
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison

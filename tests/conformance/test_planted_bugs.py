@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.crm import Crm, NodeWatch, PowerOffs
-from hacore.daemons.leases import Lease, LeaseExtension
-from hacore.daemons.lrm import Lrm, Publication
-from hacore.daemons.worker import Worker
-from hacore.manager import services
-from hacore.protocol.locks import ChangeTracker
-from hacore.protocol.tables import FENCED, service_table, worker_table
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.crm import Crm, NodeWatch, PowerOffs
+from hacore.core.daemons.leases import Lease, LeaseExtension
+from hacore.core.daemons.lrm import Lrm, Publication
+from hacore.core.daemons.worker import Worker
+from hacore.core.manager import services
+from hacore.core.protocol.locks import ChangeTracker
+from hacore.core.protocol.tables import FENCED, service_table, worker_table
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
 
 
 def change_row(row_id: str, **changes: Any) -> Mapping[str, Table]:

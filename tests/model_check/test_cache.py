@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES, export
-from hacore.protocol.tables import copy_table, lrm_table
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES, export
+from hacore.core.protocol.tables import copy_table, lrm_table
 from model_check.cache import INPUT_DIRS, RESULTS_VARIABLE, ResultCache, digest_program
 from model_check.checks import runner
 from model_check.checks.known_explorations import explore_once
@@ -97,7 +97,7 @@ def test_no_two_jobs_of_a_run_share_a_result(old: TableSource | None) -> None:
 
 
 def test_programs_specification_and_tlc_are_inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert {path.name for path in INPUT_DIRS} == {"hacore", "model_check", "spec"}
+    assert {path.name for path in INPUT_DIRS} == {"hacore", "hacore_lab", "model_check", "spec"}
     monkeypatch.setattr(runner, "INPUT_DIRS", (tmp_path,))
     digests = [digest_inputs(TABLES)]
     (tmp_path / "HACluster.tla").touch()

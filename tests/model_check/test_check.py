@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.catalog import TABLES, export
-from hacore.protocol.table import ALWAYS, Row, Table
-from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, service_table
+from hacore.core.protocol.catalog import TABLES, export
+from hacore.core.protocol.table import ALWAYS, Row, Table
+from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, service_table
 from model_check.checks.runner import lint_tables
 from model_check.checks.safety import PROPERTY_SENTENCES, explore_config
 from model_check.checks.table_loader import TableFileError, load_tables
@@ -134,7 +134,7 @@ def test_module_may_define_a_single_table(tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text(
         "from dataclasses import replace\n"
-        "from hacore.protocol.tables.crm_table import CRM\n"
+        "from hacore.core.protocol.tables.crm_table import CRM\n"
         "MINE = replace(CRM, theory='mine')\n"
     )
     assert load_tables(file)["crm"].theory == "mine"

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.lab.pve.substitution import RowReplacements
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Table
-from hacore.protocol.tables import lrm_table, service_table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Table
+from hacore.core.protocol.tables import lrm_table, service_table
+from hacore_lab.pve.substitution import RowReplacements
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,

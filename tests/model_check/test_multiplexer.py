@@ -6,9 +6,9 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Row, Table
-from hacore.protocol.tables import watchdog_table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Row, Table
+from hacore.core.protocol.tables import watchdog_table
 from model_check.checks.safety import explore_watchdog_mux
 from model_check.explore import explore
 from model_check.language.ground import GroundModel

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS
 from model_check.checks.safety import find_violation
 from model_check.language.model import TRUE, Context, Expr
 from model_check.models import MODELLED_TABLES, build_cluster_model

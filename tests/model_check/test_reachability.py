@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.checks.reachability import UNREACHABLE_ROWS, check_reachability
 from model_check.checks.safety import explore_config
 from model_check.models import MODELLED_TABLES

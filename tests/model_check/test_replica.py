@@ -2,11 +2,11 @@
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import QUORATE
-from hacore.protocol.tables.replica_table import (
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
+from hacore.core.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.tables import QUORATE
+from hacore.core.protocol.tables.replica_table import (
     ASSIGNMENT_UNCHANGED,
     FOR_CLAIM,
     FOR_START,

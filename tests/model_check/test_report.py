@@ -12,8 +12,8 @@ from xml.etree.ElementTree import fromstring
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from model_check.report.formats import (
     as_github,
     as_json,
@@ -250,12 +250,14 @@ def test_characters_not_allowed_in_xml_are_replaced() -> None:
 
 def test_annotations_are_escaped_single_lines() -> None:
     bad, lasso, broken, named = as_github(ALL)
-    assert bad.startswith("::error title=explore update%3A NodeGuarded,file=hacore/protocol/tables/lrm_table.py,line=")
+    assert bad.startswith(
+        "::error title=explore update%3A NodeGuarded,file=hacore/core/protocol/tables/lrm_table.py,line="
+    )
     assert lasso.startswith(
-        "::error title=liveness fence%3A Recovers,file=hacore/protocol/tables/service_table.py,line="
+        "::error title=liveness fence%3A Recovers,file=hacore/core/protocol/tables/service_table.py,line="
     )
     assert broken.startswith("::error title=tlc new (50 %25)%3A could not be carried out::BROKEN")
-    assert named.startswith("::error title=lint tables%3A safety,file=hacore/protocol/tables/lrm_table.py,line=")
+    assert named.startswith("::error title=lint tables%3A safety,file=hacore/core/protocol/tables/lrm_table.py,line=")
     text = bad.partition("::error ")[2].partition("::")[2]
     assert "\n" not in text
     assert "no %25 surprises" in text

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.catalog import TABLES, export
-from hacore.protocol.table import State, Table
-from hacore.protocol.tables import lrm_table, service_table
+from hacore.core.protocol.catalog import TABLES, export
+from hacore.core.protocol.table import State, Table
+from hacore.core.protocol.tables import lrm_table, service_table
 from model_check.checks.proof import check_proof
 from model_check.checks.runner import compare_tables
 from model_check.checks.safety import build_checked_model, explore_config

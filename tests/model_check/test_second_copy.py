@@ -2,9 +2,9 @@
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS
-from hacore.protocol.tables.copy_table import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS
+from hacore.core.protocol.tables.copy_table import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
 from model_check.checks.safety import explore_second_copy
 from model_check.report.outcome import Verdict
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES
 from model_check.proof.induction import ProofVerdict
 from model_check.proof.smtlib import SmtLibWriter
 from model_check.proof.theorem import make_prover

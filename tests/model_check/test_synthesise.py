@@ -8,7 +8,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from hacore.protocol.durations import REQUIREMENTS, SAFETY_INEQUALITY, Timing, TimingError
+from hacore.core.protocol.durations import REQUIREMENTS, SAFETY_INEQUALITY, Timing, TimingError
 from model_check.proof.synthesise import (
     FAILOVER_BOUNDS,
     INPUT_SETTINGS,

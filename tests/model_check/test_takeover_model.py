@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
-from hacore.protocol.table import ALWAYS, Table
-from hacore.protocol.tables.takeover_table import HOLD_MEMBER, SWITCH_PEER_OFF, TAKEOVER
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
+from hacore.core.protocol.table import ALWAYS, Table
+from hacore.core.protocol.tables.takeover_table import HOLD_MEMBER, SWITCH_PEER_OFF, TAKEOVER
 from model_check.checks.safety import find_violation
 from model_check.checks.table_models import TAKEOVER_MODEL
 from model_check.language.ground import GroundModel

@@ -13,9 +13,9 @@ import z3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hacore.lab.pve.substitution import without_store_checks
-from hacore.protocol.table import Fact
-from hacore.protocol.tables import crm_table, lrm_table
+from hacore.core.protocol.table import Fact
+from hacore.core.protocol.tables import crm_table, lrm_table
+from hacore_lab.pve.substitution import without_store_checks
 from model_check.explore import explore
 from model_check.language import model as lang
 from model_check.language import script

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
 from model_check.cache import ResultCache
 from model_check.checks.runner import CheckRun, Level, TableSource
 from model_check.checks.tla_spec import (

@@ -5,7 +5,7 @@ from itertools import product
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from hacore.protocol.table import ALWAYS, And, Fact, FactSource, Guard, Not, Or, Row
+from hacore.core.protocol.table import ALWAYS, And, Fact, FactSource, Guard, Not, Or, Row
 from model_check.language.model import FALSE, TRUE
 from model_check.models.rows import ThreeValued, enabling_conditions
 

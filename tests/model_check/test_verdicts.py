@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES, export
-from hacore.protocol.table import Table
-from hacore.protocol.tables import FENCED, SERVICES_MAY_HAVE_MOVED
-from hacore.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES, export
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import FENCED, SERVICES_MAY_HAVE_MOVED
+from hacore.core.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
 from model_check.checks.proof import search_violation, summarise_proof
 from model_check.checks.table_loader import load_tables
 from model_check.checks.unmodelled_rows import check_unmodelled_rows

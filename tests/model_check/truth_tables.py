@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from hacore.protocol.table import ALWAYS, And, Fact, Guard, Not, Or, Table
+from hacore.core.protocol.table import ALWAYS, And, Fact, Guard, Not, Or, Table
 
 MAX_FACTS = 27
 """Facts per state, at most. A truth table of 27 facts has 134 million cases: an integer of 16 MiB."""

@@ -8,7 +8,7 @@ import click
 import pytest
 
 import hacore
-from hacore.cli import main
+from hacore.admin.cli import main
 
 ROOT = Path(__file__).parents[2]
 PAGES = [
@@ -19,7 +19,7 @@ PAGES = [
 COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re.MULTILINE)
 END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")
 QUOTED = re.compile(r"\".*?\"|'.*?'")
-PATH = re.compile(r"`((?:hacore|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
+PATH = re.compile(r"`((?:hacore|hacore_lab|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
 
 for_each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 

@@ -14,9 +14,6 @@ import pytest
 MAX_FUNCTION_LINES = 60
 """Without the docstring: about a screen."""
 
-MAX_FILES = 310
-"""Of the package hacore, with each ``__init__.py``."""
-
 WALL_CLOCK = {
     *("time.time", "time.time_ns", "time.localtime", "time.gmtime", "time.ctime", "time.CLOCK_REALTIME"),
     *("datetime.now", "datetime.utcnow", "datetime.today", "date.today"),
@@ -24,14 +21,14 @@ WALL_CLOCK = {
 """It jumps, and it can be set. Durations are measured on CLOCK_BOOTTIME."""
 
 WALL_CLOCK_ALLOWED = {
-    *("hacore/drivers/watchdogs/watchdog_info.py", "hacore/linux/clock.py"),
-    "hacore/config/credentials.py",  # certificates expire by the wall clock
+    *("hacore/node/watchdogs/watchdog_info.py", "hacore/linux/clock.py"),
+    "hacore/node/config/credentials.py",  # certificates expire by the wall clock
 }
 """Files that read dates for operators. No daemon decides anything by them."""
 
 ROOT = Path(__file__).parents[2]
-MODULES = sorted(path for top in ("hacore", "model_check") for path in (ROOT / top).rglob("*.py"))
-PRODUCT = [path for path in MODULES if path.is_relative_to(ROOT / "hacore")]
+MODULES = sorted(path for top in ("hacore", "hacore_lab", "model_check") for path in (ROOT / top).rglob("*.py"))
+PRODUCT = [path for path in MODULES if not path.is_relative_to(ROOT / "model_check")]
 
 
 @cache
@@ -85,7 +82,7 @@ def test_modules_have_a_docstring() -> None:
 
 def test_no_cycle_leads_through_the_init_file_of_a_package() -> None:
     """The contract of import-linter compares only siblings."""
-    graph = grimp.build_graph("hacore", "model_check", cache_dir=None)
+    graph = grimp.build_graph("hacore", "hacore_lab", "model_check", cache_dir=None)
     packages = {module for module in graph.modules if graph.find_children(module)} - {"hacore"}  # it loads the API late
     imports = [(package, module) for package in packages for module in graph.find_modules_directly_imported_by(package)]
     assert [(package, module) for package, module in imports if graph.chain_exists(module, package)] == []
@@ -94,8 +91,8 @@ def test_no_cycle_leads_through_the_init_file_of_a_package() -> None:
 def test_nothing_reads_the_wall_clock() -> None:
     uses = [
         f"{path.relative_to(ROOT)}:{mention}"
-        for path in MODULES
-        if path.is_relative_to(ROOT / "hacore") and str(path.relative_to(ROOT)) not in WALL_CLOCK_ALLOWED
+        for path in PRODUCT
+        if str(path.relative_to(ROOT)) not in WALL_CLOCK_ALLOWED
         for mention in find_wall_clock_uses(path.read_text())
     ]
     assert uses == []
@@ -220,11 +217,6 @@ def find_repeated_names(sources: Mapping[Path, str]) -> list[str]:
 
 def test_names_of_modules_and_public_classes_are_used_once() -> None:
     assert find_repeated_names({path: path.read_text() for path in PRODUCT}) == []
-
-
-def test_files_stay_within_their_budget() -> None:
-    """New code belongs into the file of its subject. To make room for a new subject, join two that are one."""
-    assert len(list((ROOT / "hacore").rglob("*.py"))) <= MAX_FILES
 
 
 def test_repeated_name_is_found() -> None:

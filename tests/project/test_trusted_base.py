@@ -23,16 +23,16 @@ def test_each_exemption_applies_to_a_module_of_a_node(graph: grimp.ImportGraph) 
 
 
 def test_new_module_counts_until_the_simulator_imports_it(graph: grimp.ImportGraph) -> None:
-    graph.add_import(importer="hacore.runtime.workers", imported="hacore.linux.new")
+    graph.add_import(importer="hacore.node.runtime.workers", imported="hacore.linux.new")
     assert "hacore.linux.new" in filter(is_needed_for_safety, find_unsimulated(graph))
     graph.add_import(importer=SIMULATOR, imported="hacore.linux.new")
     assert "hacore.linux.new" not in find_unsimulated(graph)
 
 
 def test_verdict_that_only_nodes_use_is_an_error(graph: grimp.ImportGraph, monkeypatch: pytest.MonkeyPatch) -> None:
-    module = "hacore.evidence.verdicts"
+    module = "hacore.core.evidence.verdicts"
     graph.remove_module(module)
-    graph.add_import(importer="hacore.runtime.workers", imported=module)
+    graph.add_import(importer="hacore.node.runtime.workers", imported=module)
     monkeypatch.setattr(trusted_base, "build_graph", lambda: graph)
     with pytest.raises(SystemExit, match=module):
         trusted_base.main()

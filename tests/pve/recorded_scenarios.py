@@ -5,9 +5,9 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from hacore.lab.pve.lockstep_simulator import LockstepSimulator
-from hacore.lab.sim.scenario_format import Scenario
-from hacore.lab.sim.simulator_core import Event
+from hacore_lab.pve.lockstep_simulator import LockstepSimulator
+from hacore_lab.sim.scenario_format import Scenario
+from hacore_lab.sim.simulator_core import Event
 from tests.unit.manager.cluster_state import record_fired_rows
 
 MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats", "commands", "expect")

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.pve.pve_daemons import SIMULATOR_OPTIONS, RestartableTracker
-from hacore.lab.sim.faults.campaign import find_failure
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS, RestartableTracker
+from hacore_lab.sim.faults.campaign import find_failure
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 
 PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
 

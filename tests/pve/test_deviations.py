@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import service_table
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.tables import service_table
+from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import StallSearch
 from model_check.checks.pve_deviations import check_deviation

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons import assignments
-from hacore.lab.pve import lockstep_simulator as module
-from hacore.lab.pve.lockstep_simulator import LockstepSimulator
-from hacore.lab.sim.scenario_format import ScenarioError
-from hacore.protocol.requests import Job
+from hacore.core.daemons import assignments
+from hacore.core.protocol.requests import Job
+from hacore_lab.pve import lockstep_simulator as module
+from hacore_lab.pve.lockstep_simulator import LockstepSimulator
+from hacore_lab.sim.scenario_format import ScenarioError
 from tests.simulation.simulator.make_scenario import make_scenario
 
 

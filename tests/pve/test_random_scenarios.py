@@ -6,9 +6,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.lab.pve.lockstep_simulator import DaemonSlot, LockstepSimulator
-from hacore.lab.sim.cluster_state import Services
-from hacore.lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
+from hacore_lab.pve.lockstep_simulator import DaemonSlot, LockstepSimulator
+from hacore_lab.sim.cluster_state import Services
+from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
 from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
 
 

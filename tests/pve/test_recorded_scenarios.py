@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.pve.pve_tables import PVE_TABLES
-from hacore.lab.sim.scenario_format import read_scenario
-from hacore.lab.sim.simulator_core import Event, first_difference
+from hacore_lab.pve.pve_tables import PVE_TABLES
+from hacore_lab.sim.scenario_format import read_scenario
+from hacore_lab.sim.simulator_core import Event, first_difference
 from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
 

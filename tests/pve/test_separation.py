@@ -8,7 +8,7 @@ LIST_MODULES = """
 import sys
 from contextlib import suppress
 from importlib.metadata import entry_points
-from hacore.cli import main
+from hacore.admin.cli import main
 
 for words in (["node", "n1", "--check"], *map(str.split, sys.argv[1:])):
     with suppress(SystemExit):  # each ends after its imports: there is no cluster
@@ -28,10 +28,15 @@ def list_loaded_modules(directory: Path, *more_commands: str) -> set[str]:
 
 def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
     modules = list_loaded_modules(tmp_path)
-    assert {"hacore.runtime.supervisor", "hacore.daemons.crm", "hacore.daemons.lrm", "hacore.manager.round"} <= modules
+    assert {
+        "hacore.node.runtime.supervisor",
+        "hacore.core.daemons.crm",
+        "hacore.core.daemons.lrm",
+        "hacore.core.manager.round",
+    } <= modules
     assert [name for name in modules if "pve" in name] == []
 
 
 def test_simulation_with_the_profile_loads_it(tmp_path: Path) -> None:
     (tmp_path / "empty.json").write_text('{"nodes": {"n1": {}}, "commands": []}')
-    assert "hacore.lab.pve.pve_tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")
+    assert "hacore_lab.pve.pve_tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.lab.pve.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
-from hacore.lab.pve.substitution import Substitution, apply_substitutions, replace_facts
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Row, Table, TableError
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Row, Table, TableError
+from hacore_lab.pve.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
+from hacore_lab.pve.substitution import Substitution, apply_substitutions, replace_facts
 
 
 def ordered_rows(table: Table) -> list[Row]:

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.simulator_core import SimulatorCore
-from hacore.lab.sim.state_checker import SafetyChecker
-from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.checker import check_merged
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import PropertyDeclaration
-from hacore.trace.reader import Traces, merge_traces
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import PropertyDeclaration
+from hacore.node.trace.reader import Traces, merge_traces
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.state_checker import SafetyChecker
+from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.checker import check_merged
 
 HACORE_TABLES = dict(TABLES)
 FOREIGN_PROTOCOL_OPTIONS = frozenset({"tables", "crm", "lrm", "mux", "worker"})

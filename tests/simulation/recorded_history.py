@@ -7,16 +7,16 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from hacore.documents.schema import dump
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.explain.cluster_history import MAX_BYTES, Entry
-from hacore.explain.history_store import append
-from hacore.explain.observer import DaemonObserver
-from hacore.lab.sim.node_state import Node, SimProcess
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.trace_writer import write_traces
-from hacore.manager.node_lifecycle import MachineBoot, machine_key
-from hacore.protocol.requests import Request
+from hacore.core.documents.schema import dump
+from hacore.core.manager.node_lifecycle import MachineBoot, machine_key
+from hacore.core.protocol.requests import Request
+from hacore.node.history.cluster_history import MAX_BYTES, Entry
+from hacore.node.history.history_store import append
+from hacore.node.history.observer import DaemonObserver
+from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.trace_writer import write_traces
 
 
 class _Recorder:

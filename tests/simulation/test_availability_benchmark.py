@@ -17,7 +17,7 @@ from benchmarks.availability import (
     measure_run,
     start_healthy_cluster,
 )
-from hacore.lab.sim.skip_idle import advance
+from hacore_lab.sim.skip_idle import advance
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

@@ -9,9 +9,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.sax.saxutils import quoteattr
 
-from hacore.api.redundancy import Redundancy, check_redundancy
-from hacore.importing.pacemaker import translate_cib
-from hacore.importing.translation import Translation
+from hacore.admin.api.redundancy import Redundancy, check_redundancy
+from hacore.admin.importing.pacemaker import translate_cib
+from hacore.admin.importing.translation import Translation
 
 
 def xml(tag: str, *children: str, **attributes: object) -> str:

@@ -28,9 +28,9 @@ from typing import Any
 
 import mfusepy
 
-from hacore.drivers.watchdogs import watchdog_device as api
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import set_realtime_priority
+from hacore.node.watchdogs import watchdog_device as api
 
 SYSFS = "/sys/class/watchdog/watchdog0"
 IPMI_PARAMETERS = "/sys/module/ipmi_watchdog/parameters"

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.documents.node_reports import SealedInventory
-from hacore.documents.schema import Resource
-from hacore.drivers.services import Config
-from hacore.drivers.services.local_host import LocalHost
-from hacore.evidence.readiness import Inventory, compare_inventories
-from hacore.reports.collectors import INSPECTION_VARIABLE, InspectionJob
-from hacore.reports.inspection import OneTimeKey, take_inventory
+from hacore.core.documents.node_reports import SealedInventory
+from hacore.core.documents.schema import Resource
+from hacore.core.evidence.readiness import Inventory, compare_inventories
+from hacore.node.reports.collectors import INSPECTION_VARIABLE, InspectionJob
+from hacore.node.reports.inspection import OneTimeKey, take_inventory
+from hacore.services import Config
+from hacore.services.local_host import LocalHost
 
 
 class InventoryComparison:

@@ -12,11 +12,11 @@ from itertools import count
 from pathlib import Path
 from typing import Protocol
 
-from hacore.drivers.stores import Store
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.protocol.requests import Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import Committed, Conflict, Snapshot, Unavailable
+from hacore.node.stores import Store
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.pmxcfs import PmxcfsStore
+from hacore.node.stores.sqlite import SqliteStore
 
 MAX_WAIT_S = 10.0
 """Longer than any wait between healthy processes, also on a slow and busy machine."""

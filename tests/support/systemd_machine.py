@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.drivers.services import Config, ServiceError
+from hacore.services import Config, ServiceError
 from tests.support.needs import check_needs, needs, report_missing
 
 ROOT = Path(__file__).parents[2]
@@ -51,8 +51,8 @@ NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 DRIVER = """
 import json, sys, msgspec
 from pathlib import Path
-from hacore.drivers.services import ServiceError
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError
+from hacore_lab.testing import ServiceCalls
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)
     try:

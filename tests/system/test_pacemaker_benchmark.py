@@ -10,7 +10,7 @@ from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE
 from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
 from benchmarks.pacemaker.table import SYSTEMS
 from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
-from hacore.lab.local import overlap_detector
+from hacore_lab.local import overlap_detector
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from hacore.cli import main
+from hacore.admin.cli import main
 from tests.support.clusters.process_cluster import ROOT
 
 Run = Callable[..., str]

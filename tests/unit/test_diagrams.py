@@ -15,12 +15,12 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.errors import HacoreError
-from hacore.lab.diagrams import dot, render
-from hacore.lab.diagrams.dot import STORIES, Story
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.admin.cli import main
+from hacore.core.errors import HacoreError
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore_lab.diagrams import dot, render
+from hacore_lab.diagrams.dot import STORIES, Story
 
 ROOT = Path(__file__).parents[2]
 EACH_TABLE = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
@@ -226,8 +226,8 @@ def test_assumptions_are_on_the_page() -> None:
 
 def test_text_does_not_depend_on_the_order_of_sets() -> None:
     script = """
-from hacore.lab.diagrams.render import expected_files
-from hacore.protocol.catalog import TABLES
+from hacore_lab.diagrams.render import expected_files
+from hacore.core.protocol.catalog import TABLES
 print(expected_files(TABLES.values()))
 """
     runs = {
@@ -311,7 +311,7 @@ def test_no_text_is_under_9_pixels_at_a_width_of_880(path: Path) -> None:
 
 def test_svg_names_its_source_and_not_its_renderer(diagrams_dir: Path) -> None:
     svg = (diagrams_dir / "room.svg").read_text()
-    assert svg.startswith("<!-- Generated from hacore/protocol")
+    assert svg.startswith("<!-- Generated from hacore/core/protocol")
     assert "raphviz" not in svg
     assert "HOT | RAIN" in set(texts_of(svg))
 
@@ -350,7 +350,7 @@ def test_without_a_renderer_the_error_says_what_to_install(tmp_path: Path, monke
 
 # ----------------------------------------------------------------------------------------------------- the command
 
-diagram_module = importlib.import_module("hacore.cli.protocol_commands")
+diagram_module = importlib.import_module("hacore_lab.cli.protocol_commands")
 """The module: the package may hold its command under the same name."""
 
 
@@ -380,7 +380,7 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
     assert "pip install hacore[diagrams]" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
     for name in ("dot", "render"):
-        monkeypatch.delitem(sys.modules, f"hacore.lab.diagrams.{name}")
+        monkeypatch.delitem(sys.modules, f"hacore_lab.diagrams.{name}")
     result = CliRunner().invoke(diagram_module.diagram)
     assert (result.exit_code, result.output) == (
         1,

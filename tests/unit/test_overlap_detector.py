@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local import overlap_detector
 from hacore.linux.procfs import children
+from hacore_lab.local import overlap_detector
 from tests.support.needs import needs
 
 SID = "proc:demo"
@@ -159,7 +159,7 @@ def test_incomplete_last_line_is_ignored(tmp_path: Path) -> None:
 
 
 def test_detector_runs_as_a_module(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "hacore.lab.local.overlap_detector", "serve", str(tmp_path), "proc:ümlaut/x", "a"]
+    command = [sys.executable, "-m", "hacore_lab.local.overlap_detector", "serve", str(tmp_path), "proc:ümlaut/x", "a"]
     environment = os.environ | {"PYTHONPATH": str(Path(overlap_detector.__file__).parents[1])}
     with subprocess.Popen(command, env=environment) as process:
         wait_until(lambda: overlap_detector.read_events(tmp_path))

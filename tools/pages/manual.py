@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import click
 
 from hacore import __version__
-from hacore.cli import main
+from hacore.admin.cli import main
 
 WIDTH = 120
 """That of the examples in the help."""

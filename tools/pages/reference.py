@@ -13,20 +13,20 @@ from typing import Any
 import click
 import msgspec
 
-from hacore.api.metrics import METRICS
-from hacore.cli import main
-from hacore.cli.output import field_docs
-from hacore.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
-from hacore.config.store_backends import STORE_ENGINES
-from hacore.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
-from hacore.drivers.watchdogs.watchdog_info import DRIVERS
-from hacore.explain.conditions import Severity, Subject, WarningCode
-from hacore.explain.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
-from hacore.explain.findings import FindingCode
-from hacore.lab.diagrams.dot import group_states
-from hacore.lab.diagrams.render import markdown_table
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import DERIVABLE_NAMES, Timing
+from hacore.admin.api.metrics import METRICS
+from hacore.admin.cli import main
+from hacore.admin.cli.output import field_docs
+from hacore.admin.explain.conditions import Severity, Subject, WarningCode
+from hacore.admin.explain.findings import FindingCode
+from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
+from hacore.node.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
+from hacore.node.config.store_backends import STORE_ENGINES
+from hacore.node.history.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
+from hacore.node.watchdogs.watchdog_info import DRIVERS
+from hacore_lab.diagrams.dot import group_states
+from hacore_lab.diagrams.render import markdown_table
 
 NOTICE_TEXT = "<!-- Generated from the program by `make docs`; do not edit. -->"
 SEVERITY_NAMES = {ERROR: "error", WARNING: "warning", NOTICE: "notice", INFO: "info"}

@@ -5,9 +5,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from hacore.drivers.services import Config, Containment, ServiceDriver, Starters, TypeSettings
-from hacore.drivers.services.proc import ProcessDriver
-from hacore.evidence.observations import Observations
+from hacore.core.evidence.observations import Observations
+from hacore.services import Config, Containment, ServiceDriver, Starters, TypeSettings
+from hacore.services.proc import ProcessDriver
 
 
 class SiteSettings(TypeSettings, frozen=True):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.testing.driver_contract import DriverContract, ExampleService
+from hacore_lab.testing.driver_contract import DriverContract, ExampleService
 
 
 class TestSite(DriverContract):

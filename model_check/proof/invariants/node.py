@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hacore.protocol import properties
+from hacore.core.protocol import properties
 from model_check.language.model import every, has_passed, implies, is_no_later
 from model_check.models.properties import Property, halts_without_shutdown
 from model_check.proof.invariants.predicates import (

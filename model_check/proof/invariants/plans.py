@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import chain
 
-from hacore.protocol import properties
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.tables import FENCED
-from hacore.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE, ASSIGN_HOLDER
+from hacore.core.protocol import properties
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.tables import FENCED
+from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE, ASSIGN_HOLDER
 from model_check.language.model import Context, Expr, all_of, every, has_passed, implies
 from model_check.models.fields import Dimensions
 from model_check.models.master_plans import NODE_OFF_ROWS, needs_placement, verified_off

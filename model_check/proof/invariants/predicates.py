@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.tables.lrm_table import LRM
 from model_check.language.model import FALSE, Context, Expr, any_of, every, is_ahead, is_no_later, some
 from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions
 from model_check.models.lrm import JOB_KIND_BY_STATE

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.tables.service_table import ACKNOWLEDGE
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.tables.service_table import ACKNOWLEDGE
 from model_check.language.model import Context, Expr, implies
 from model_check.models.fields import Dimensions
 from model_check.models.lrm import JOB_KIND_BY_STATE

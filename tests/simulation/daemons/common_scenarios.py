@@ -9,9 +9,9 @@ from functools import partial
 from itertools import product
 from typing import Any
 
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.node_links import fencing_setting
-from hacore.protocol.locks import agent_lock_key
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.protocol.locks import agent_lock_key
+from hacore_lab.sim.node_links import fencing_setting
 from tests.simulation.daemons import rare_interleavings
 from tests.simulation.daemons.outage_scenarios import OutageCluster, replace_an_lrm_that_awaits_a_reset
 from tests.simulation.daemons.rare_interleavings import CheckedCluster

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.config.store_backends import EtcdBackend
-from hacore.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.node.config.store_backends import EtcdBackend
 
 
 @pytest.fixture(

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from hacore.documents.schema import MEMBERS
-from hacore.lab.sim.node_state import Node, SimProcess
-from hacore.protocol.locks import agent_lock_key, expiry_key
-from hacore.protocol.requests import AskPeers, Request, Transact
+from hacore.core.documents.schema import MEMBERS
+from hacore.core.protocol.locks import agent_lock_key, expiry_key
+from hacore.core.protocol.requests import AskPeers, Request, Transact
+from hacore_lab.sim.node_state import Node, SimProcess
 from tests.simulation.daemons.rare_interleavings import CheckedCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 

@@ -11,15 +11,15 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.cluster_state import GROUP_PARTS
-from hacore.lab.sim.node_state import Deferral, SimProcess
-from hacore.lab.sim.simulated_host import SimulatedDriver
-from hacore.lab.sim.state_checker import InvariantChecker
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.properties import SINGLE_OWNER
-from hacore.protocol.requests import Transact
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.properties import SINGLE_OWNER
+from hacore.core.protocol.requests import Transact
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.node_state import Deferral, SimProcess
+from hacore_lab.sim.simulated_host import SimulatedDriver
+from hacore_lab.sim.state_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from hacore.documents.schema import Resource
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state_checker import SafetyChecker
-from hacore.protocol import properties
-from hacore.protocol.properties import PropertyDeclaration
-from hacore.protocol.requests import Request, RowFired
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol import properties
+from hacore.core.protocol.properties import PropertyDeclaration
+from hacore.core.protocol.requests import Request, RowFired
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.state_checker import SafetyChecker
 
 SIDS = ("ct:1", "ct:2", "ct:3")
 ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))

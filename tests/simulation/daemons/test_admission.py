@@ -6,9 +6,9 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hacore.documents.schema import ADMITTED, RESOURCES, STATIC_STATS, Resource
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.manager import admission
+from hacore.core.documents.schema import ADMITTED, RESOURCES, STATIC_STATS, Resource
+from hacore.core.manager import admission
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

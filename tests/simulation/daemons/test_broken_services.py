@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import SETTINGS, lrm_key, member_key
-from hacore.evidence import side_effects
-from hacore.lab.sim.cluster_state import GROUP_PARTS
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.table import Table
-from hacore.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
+from hacore.core.documents.schema import SETTINGS, lrm_key, member_key
+from hacore.core.evidence import side_effects
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

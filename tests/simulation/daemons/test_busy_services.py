@@ -6,16 +6,16 @@ from typing import Any, cast
 
 import pytest
 
-from hacore.api.status_reader import ClusterStatus, build_status
-from hacore.documents.schema import SETTINGS
-from hacore.explain.cluster_view import ClusterView
-from hacore.explain.conditions import WarningCode
-from hacore.lab.sim.cluster_state import list_parts
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.operators import ClusterControls
+from hacore.admin.api.status_reader import ClusterStatus, build_status
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.conditions import WarningCode
+from hacore.core.documents.schema import SETTINGS
+from hacore.core.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
+from hacore_lab.sim.cluster_state import list_parts
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.operators import ClusterControls
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -4,15 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
-from hacore.explain.pending import explain_pending
-from hacore.explain.timeline import Timeline
-from hacore.lab.sim.scenario_runner import ScenarioRun
-from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.checker import check_merged
-from hacore.manager.dry_run import find_shortages
-from hacore.protocol.requests import Snapshot
-from hacore.trace.reader import merge_traces
+from hacore.admin.explain.pending import explain_pending
+from hacore.admin.explain.timeline import Timeline
+from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
+from hacore.core.manager.dry_run import find_shortages
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.trace.reader import merge_traces
+from hacore_lab.sim.scenario_runner import ScenarioRun
+from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.checker import check_merged
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.manager.node_lifecycle import find_refused_machines, machine_of
+from hacore.core.manager.node_lifecycle import find_refused_machines, machine_of
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

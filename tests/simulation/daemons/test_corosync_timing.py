@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import timing_of
-from hacore.config.store_backends import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
-from hacore.documents.schema import Settings
-from hacore.protocol.durations import Timing
+from hacore.core.documents.schema import Settings
+from hacore.core.protocol.durations import Timing
+from hacore.node.config.directory import timing_of
+from hacore.node.config.store_backends import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.tracing import traced_in_long_tests
 

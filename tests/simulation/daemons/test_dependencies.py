@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.daemons.assignments import StatusChanges
-from hacore.documents.rules import ResourceAffinity, Rule, StartOrder
-from hacore.documents.schema import STATIC_STATS, Resource
-from hacore.explain.conditions import WarningCode
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.requests import Request, Start, Stop
+from hacore.admin.explain.conditions import WarningCode
+from hacore.core.daemons.assignments import StatusChanges
+from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
+from hacore.core.documents.schema import STATIC_STATS, Resource
+from hacore.core.protocol.requests import Request, Start, Stop
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.test_lasting_faults import GIB, CheckedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -222,7 +222,7 @@ def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_checker_finds_a_needless_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.manager.dependencies.STOPPING_STATES", {"migrate"})
+    monkeypatch.setattr("hacore.core.manager.dependencies.STOPPING_STATES", {"migrate"})
     with pytest.raises(ViolationError, match=f"Calm: {APP} ran on n1"):
         Chain().give(f"migrate {DB} n3")
 

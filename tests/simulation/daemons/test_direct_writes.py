@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.documents.schema import MEMBERS, Resource
+from hacore.core.documents.schema import MEMBERS, Resource
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

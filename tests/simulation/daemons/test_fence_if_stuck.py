@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import SETTINGS, Resource
+from hacore.core.documents.schema import SETTINGS, Resource
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

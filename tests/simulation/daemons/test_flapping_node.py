@@ -1,6 +1,6 @@
 """A node that fails again and again: each outage prolongs the delay before services return."""
 
-from hacore.documents.schema import STATUS
+from hacore.core.documents.schema import STATUS
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

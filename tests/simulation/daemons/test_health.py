@@ -5,20 +5,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.api.status_reader import build_status
-from hacore.documents.schema import RULES, Resource, lrm_key
-from hacore.explain.cluster_history import ClusterHistory
-from hacore.explain.cluster_view import ClusterView, ServiceStatus
-from hacore.explain.pending import explain_waiting
-from hacore.lab.sim.cluster_state import GROUP_PARTS
-from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.checker import check_merged
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.admin.explain.pending import explain_waiting
+from hacore.core.documents.schema import RULES, Resource, lrm_key
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Snapshot
-from hacore.trace.reader import merge_traces
+from hacore.node.history.cluster_history import ClusterHistory
+from hacore.node.trace.reader import merge_traces
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.checker import check_merged
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

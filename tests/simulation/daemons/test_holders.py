@@ -2,13 +2,13 @@
 
 import pytest
 
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.evidence import verdicts
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.node_links import fencing_setting
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.durations import Timing
-from hacore.protocol.properties import SINGLE_OWNER
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.evidence import verdicts
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.properties import SINGLE_OWNER
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_links import fencing_setting
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

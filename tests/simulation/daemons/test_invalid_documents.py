@@ -12,15 +12,24 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.documents.schema import DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS, STATUS, UPDATE
-from hacore.documents.validation import find_invalid_parts, type_of
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state_checker import SafetyChecker
-from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.schema import (
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATIC_STATS,
+    STATUS,
+    UPDATE,
+)
+from hacore.core.documents.validation import find_invalid_parts, type_of
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import JSON, Clock, Document, EmitEvent, Request, Snapshot
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -170,7 +179,7 @@ class _UnexpectedError(Exception):
 
 
 class _TolerantSimulator(Simulator):
-    """Continues an LRM after an exception, as hacore.runtime.lrm_host does."""
+    """Continues an LRM after an exception, as hacore.node.runtime.lrm_host does."""
 
     def _send(self, process: SimProcess, answer: Any) -> None:
         try:

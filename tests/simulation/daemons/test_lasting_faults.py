@@ -7,22 +7,22 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.daemons.base import Evaluators
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
-from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
-from hacore.explain.cluster_view import list_state_samples
-from hacore.explain.conditions import WarningCode, find_conditions
-from hacore.lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
-from hacore.lab.sim.faults.operation_checker import OperationChecker
-from hacore.lab.sim.skip_idle import advance
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import STATE_DISK
-from hacore.protocol.tables.lrm_table import POLICY_MIGRATE
-from hacore.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
+from hacore.admin.explain.cluster_view import list_state_samples
+from hacore.admin.explain.conditions import WarningCode, find_conditions
+from hacore.core.daemons.base import Evaluators
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
+from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
+from hacore_lab.sim.faults.operation_checker import OperationChecker
+from hacore_lab.sim.skip_idle import advance
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -618,7 +618,7 @@ def test_stop_instead_of_a_drain_violates_calm() -> None:
 
 
 def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.explain.observer._explain_move", lambda *_: "an operator requested it")
+    monkeypatch.setattr("hacore.node.history.observer._explain_move", lambda *_: "an operator requested it")
     cluster = CheckedCluster()
     cluster.sim.run(2)
     with pytest.raises(ViolationError, match=r"Calm: .*n3 was in maintenance.* but the history has"):
@@ -626,7 +626,7 @@ def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPat
 
 
 def test_wrong_answer_of_why_waiting_violates_truth(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.explain.pending.find_obstacles", lambda *_: [])
+    monkeypatch.setattr("hacore.admin.explain.pending.find_obstacles", lambda *_: [])
     cluster = CheckedCluster()
     cluster.give("shutdown-cluster")
     with pytest.raises(ViolationError, match=f"Truth: `why waiting` answers '{APP} waits for nothing"):
@@ -637,14 +637,14 @@ def test_outdated_metrics_violate_truth(monkeypatch: pytest.MonkeyPatch) -> None
     cluster = CheckedCluster()
     view = cluster.checker.read_view()
     samples = list(list_state_samples(view.nodes, view.services))
-    monkeypatch.setattr("hacore.lab.sim.faults.operation_checker.list_state_samples", lambda *_: samples)
+    monkeypatch.setattr("hacore_lab.sim.faults.operation_checker.list_state_samples", lambda *_: samples)
     cluster.give(f"relocate {APP} n2")
     with pytest.raises(ViolationError, match="Truth: the metric hacore_service_state"):
         cluster.checker.check_truth()
 
 
 def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.manager.placement.capacity.Room._free", lambda *_: 0)
+    monkeypatch.setattr("hacore.core.manager.placement.capacity.Room._free", lambda *_: 0)
     cluster = CheckedCluster()
     cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.sim.nodes}})
     cluster.operator.configure(APP, Resource("n1", memory="2G"))

@@ -6,16 +6,16 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.api.control import plan_command
-from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
-from hacore.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, Settings, dump
-from hacore.explain.cluster_view import ClusterView
-from hacore.explain.conditions import find_conditions
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.request_handlers import STALL_S
-from hacore.lab.sim.simulated_host import describe_service
-from hacore.manager.dry_run import plan
+from hacore.admin.api.control import plan_command
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
+from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, Settings, dump
+from hacore.core.manager.dry_run import plan
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.request_handlers import STALL_S
+from hacore_lab.sim.simulated_host import describe_service
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

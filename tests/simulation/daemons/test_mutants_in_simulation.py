@@ -12,9 +12,9 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.lab.sim.faults import targeted_faults
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.faults.targeted_faults import TargetPoint, find_targets, make_targeted_run
+from hacore_lab.sim.faults import targeted_faults
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.faults.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.required import REQUIRED_KILLS

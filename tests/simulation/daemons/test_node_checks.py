@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from hacore.api.cluster import Planner
-from hacore.api.status_reader import ClusterStatus, build_status
-from hacore.documents.node_reports import CHECKS_REPORT
-from hacore.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
-from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_view import ClusterView
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.node_state import SimProcess
+from hacore.admin.api.cluster import Planner
+from hacore.admin.api.status_reader import ClusterStatus, build_status
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
+from hacore.core.documents.schema import RULES, Resource, dump
+from hacore.core.manager.node_lifecycle import machine_key
+from hacore.core.protocol.requests import Request, Start, Stop
 from hacore.linux.clock import time_of_day_s
-from hacore.manager.node_lifecycle import machine_key
-from hacore.protocol.requests import Request, Start, Stop
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

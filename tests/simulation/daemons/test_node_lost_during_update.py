@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import SETTINGS
-from hacore.lab.sim.node_links import fencing_setting
-from hacore.protocol.durations import Timing
+from hacore.core.documents.schema import SETTINGS
+from hacore.core.protocol.durations import Timing
+from hacore_lab.sim.node_links import fencing_setting
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

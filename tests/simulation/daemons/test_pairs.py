@@ -5,16 +5,16 @@ from typing import Any
 
 import pytest
 
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import COMMANDS, Resource
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.pair_simulator import PairSimulator
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.properties import TRUE_CONFIRMATION
-from hacore.protocol.tables.takeover_table import TAKEOVER
+from hacore.core.documents.schema import COMMANDS, Resource
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.properties import TRUE_CONFIRMATION
+from hacore.core.protocol.tables.takeover_table import TAKEOVER
+from hacore.node.config.store_backends import EtcdBackend
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.pair_simulator import PairSimulator
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.crm import Crm, PowerOffs
-from hacore.documents.schema import SETTINGS
-from hacore.lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
-from hacore.lab.sim.node_state import Node, SimProcess
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.requests import PowerOff, Request, RowFired
-from hacore.protocol.tables import crm_table
+from hacore.core.daemons.crm import Crm, PowerOffs
+from hacore.core.documents.schema import SETTINGS
+from hacore.core.protocol.requests import PowerOff, Request, RowFired
+from hacore.core.protocol.tables import crm_table
+from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.daemons.weakened_variants import without_given
 from tests.simulation.tracing import traced_in_long_tests

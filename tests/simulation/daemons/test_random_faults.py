@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.daemons.crm import Crm
-from hacore.lab.sim.faults.campaign import describe_faults, find_failure, shrink
-from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.requests import RequestGenerator, Snapshot
-from hacore.protocol.table import Fact
+from hacore.core.daemons.crm import Crm
+from hacore.core.protocol.requests import RequestGenerator, Snapshot
+from hacore.core.protocol.table import Fact
+from hacore_lab.sim.faults.campaign import describe_faults, find_failure, shrink
+from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
 from tests.simulation.tracing import untraced

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.protocol.durations import Timing
+from hacore.core.protocol.durations import Timing
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.replica_runs import START_TRIES
-from hacore.documents.node_reports import record_key
-from hacore.documents.schema import Resource
-from hacore.lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
-from hacore.protocol.requests import Read, Request, RowFired
+from hacore.core.daemons.replica_runs import START_TRIES
+from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
+from hacore.core.protocol.requests import Read, Request, RowFired
+from hacore_lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.daemons.weakened_variants import VARIANTS
 from tests.simulation.tracing import traced_in_long_tests

@@ -2,9 +2,9 @@
 
 import pytest
 
-from hacore.documents.node_reports import record_key
-from hacore.documents.schema import RULES, Resource
-from hacore.protocol.requests import JSON
+from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.schema import RULES, Resource
+from hacore.core.protocol.requests import JSON
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from hacore.api.status_reader import build_status
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
-from hacore.documents.schema import RULES, Resource, dump
-from hacore.explain.cluster_view import ClusterView
-from hacore.explain.conditions import WarningCode
-from hacore.lab.sim.node_state import SimProcess
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.conditions import WarningCode
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
+from hacore.core.documents.schema import RULES, Resource, dump
+from hacore.core.protocol.requests import Migrate, Request, Start, Stop
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import Migrate, Request, Start, Stop
+from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

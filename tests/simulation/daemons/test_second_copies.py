@@ -5,17 +5,17 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.node_reports import COPIES_REPORT
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.checker import check_merged
-from hacore.lab.trace_check.conformance import check_steps
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.requests import FindCopies, Request, RowsDecided
-from hacore.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
-from hacore.trace.reader import merge_traces
+from hacore.core.documents.node_reports import COPIES_REPORT
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.requests import FindCopies, Request, RowsDecided
+from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
+from hacore.node.trace.reader import merge_traces
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.state_checker import ViolationError
+from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.conformance import check_steps
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

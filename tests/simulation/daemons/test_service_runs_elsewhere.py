@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import Resource
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, And, Guard, Table
-from hacore.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, And, Guard, Table
+from hacore.core.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.rules import StartOrder
-from hacore.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_key
-from hacore.lab.sim.node_state import Node, SimProcess
-from hacore.lab.sim.state_checker import InvariantChecker
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import EmitEvent, Request, Start, Stop
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump, lrm_key
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import EmitEvent, Request, Start, Stop
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.state_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.daemons.crm import Crm
-from hacore.documents.schema import lrm_key
-from hacore.lab.sim.faults.fault_injection import FaultInjector, FaultRun
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.requests import Request, RowFired, Start
+from hacore.core.daemons.crm import Crm
+from hacore.core.documents.schema import lrm_key
+from hacore.core.protocol.requests import Request, RowFired, Start
+from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 from tests.simulation.daemons.weakened_variants import BlindFencingCrm, DeadlineFromKeepaliveLrm, TokenlessCrm
 from tests.simulation.tracing import traced_in_long_tests

@@ -6,12 +6,12 @@ from functools import partial
 
 import pytest
 
-from hacore.documents.schema import Resource
-from hacore.lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore.lab.sim.node_state import Deferral, SimProcess
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.requests import Transact
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.requests import Transact
+from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.node_state import Deferral, SimProcess
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.rules import StartOrder
-from hacore.documents.schema import RULES, dump
-from hacore.lab.sim.node_state import SimProcess
-from hacore.protocol.requests import Request, Start
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import RULES, dump
+from hacore.core.protocol.requests import Request, Start
+from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

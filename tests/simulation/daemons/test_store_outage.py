@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.durations import Timing
+from hacore.core.protocol.durations import Timing
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution

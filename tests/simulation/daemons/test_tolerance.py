@@ -6,11 +6,11 @@ from functools import partial
 
 import pytest
 
-from hacore.config.store_backends import EtcdBackend
-from hacore.lab.sim.faults.fault_injection import assign_round_robin
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.node.config.store_backends import EtcdBackend
+from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))]
 SERVICES = assign_round_robin(6, 3)

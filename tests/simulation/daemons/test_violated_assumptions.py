@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import Resource
-from hacore.lab.sim.node_state import Node
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
+from hacore.core.documents.schema import Resource
+from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
+from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.documents.schema import Resource
-from hacore.evidence import verdicts
-from hacore.evidence.observations import Leftover, MainProcess, Processes
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state_checker import ViolationError
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import KillServices
+from hacore.core.documents.schema import Resource
+from hacore.core.evidence import verdicts
+from hacore.core.evidence.observations import Leftover, MainProcess, Processes
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import KillServices
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import mutate_tables

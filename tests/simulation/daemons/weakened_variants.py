@@ -6,22 +6,29 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.base import performs
-from hacore.daemons.crm import Crm, NodeWatch
-from hacore.daemons.leases import LeaseExtension
-from hacore.daemons.lrm import Lrm
-from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.documents.schema import LrmStatus
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import Clock, LeaseMessage, RequestGenerator, Snapshot, ask
-from hacore.protocol.table import ALWAYS, Fact, Row, Table
-from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, replica_table, service_table, watchdog_table
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.base import performs
+from hacore.core.daemons.crm import Crm, NodeWatch
+from hacore.core.daemons.leases import LeaseExtension
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.documents.schema import LrmStatus
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import Clock, LeaseMessage, RequestGenerator, Snapshot, ask
+from hacore.core.protocol.table import ALWAYS, Fact, Row, Table
+from hacore.core.protocol.tables import (
+    RESTART_REQUESTED,
+    crm_table,
+    lrm_table,
+    replica_table,
+    service_table,
+    watchdog_table,
+)
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
 

@@ -10,18 +10,18 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, ClassVar
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.base import Evaluators
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.lab.pve.pve_daemons import PveLrm
-from hacore.lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore.lab.pve.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.locks import ChangeTracker, Lock
-from hacore.protocol.requests import Snapshot
-from hacore.protocol.table import ALWAYS, Row, State, Table
-from hacore.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.base import Evaluators
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.locks import ChangeTracker, Lock
+from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
+from hacore_lab.pve.pve_daemons import PveLrm
+from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
+from hacore_lab.pve.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,

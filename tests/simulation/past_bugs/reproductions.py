@@ -9,12 +9,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from hacore.daemons.crm import Crm
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.state_checker import ConvergenceError
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Request, RowFired
+from hacore.core.daemons.crm import Crm
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Request, RowFired
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.state_checker import ConvergenceError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
 
 SHORT_TIMING = Timing(round_s=0.5, call_timeout_s=0.1, hardware_s=0.6, margin_s=0.1)

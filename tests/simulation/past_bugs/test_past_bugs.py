@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
-from hacore.protocol.durations import Timing, TimingError
+from hacore.core.protocol.durations import Timing, TimingError
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from tests.simulation.past_bugs.bugs import BUGS, PastBug
 from tests.simulation.tracing import traced_in_long_tests
 

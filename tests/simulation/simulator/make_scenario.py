@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from hacore.lab.sim.scenario_format import Scenario, read_scenario
+from hacore_lab.sim.scenario_format import Scenario, read_scenario
 
 POWER_ON_ALL = "power node1 on", "power node2 on", "power node3 on"
 

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from hacore.lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
-from hacore.lab.sim.scenario_runner import ScenarioRun
-from hacore.lab.sim.trace_writer import record_in_memory
-from hacore.lab.trace_check.checker import check_merged
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.trace.reader import merge_traces
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.node.trace.reader import merge_traces
+from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
+from hacore_lab.sim.scenario_runner import ScenarioRun
+from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.checker import check_merged
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"
 PATHS = sorted(DIRECTORY.glob("*.json"))

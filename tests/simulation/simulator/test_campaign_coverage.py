@@ -8,8 +8,8 @@ from typing import get_args
 import msgspec
 import pytest
 
-from hacore.documents.rules import Rule, rules_of
-from hacore.documents.schema import (
+from hacore.core.documents.rules import Rule, rules_of
+from hacore.core.documents.schema import (
     CLUSTER_SETTINGS,
     SERVICE_SETTINGS,
     ServiceConfig,
@@ -18,10 +18,10 @@ from hacore.documents.schema import (
     resources_of,
     settings_of,
 )
-from hacore.lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun
-from hacore.manager.commands import COMMAND_ARGUMENTS
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Snapshot
+from hacore.core.manager.commands import COMMAND_ARGUMENTS
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Snapshot
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun
 
 RULE_TYPES = get_args(Rule)
 WITHOUT_EFFECT = {"ServiceConfig.max_relocate", *(f"{kind.__name__}.comment" for kind in RULE_TYPES)}
@@ -72,7 +72,7 @@ def test_campaign_uses_everything_that_is_declared() -> None:
         unused.difference_update(list_used(inject_without_daemons(seed)))
         if not unused:
             return
-    pytest.fail(f"add these to hacore/lab/sim/faults/workload.py: {sorted(unused)}")
+    pytest.fail(f"add these to hacore_lab/sim/faults/workload.py: {sorted(unused)}")
 
 
 @pytest.mark.thorough

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.scenario_format import read_scenario
-from hacore.lab.sim.scenario_runner import ScenarioRun
+from hacore_lab.sim.scenario_format import read_scenario
+from hacore_lab.sim.scenario_runner import ScenarioRun
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario, run_with_hacore
 
 FINAL_STATES = Path(__file__).with_name("final_states.json")

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore.lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
+from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
 from tests.simulation.simulator.scenarios import NODES, random_scenarios, run_with_hacore
 
 

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons import assignments
-from hacore.lab.sim import scenario_runner
-from hacore.lab.sim.scenario_format import read_scenario
-from hacore.lab.sim.scenario_runner import ScenarioRun
-from hacore.lab.sim.state_checker import ConvergenceError, ViolationError
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
+from hacore.core.daemons import assignments
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
+from hacore_lab.sim import scenario_runner
+from hacore_lab.sim.scenario_format import read_scenario
+from hacore_lab.sim.scenario_runner import ScenarioRun
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.daemons.worker import undetermined_outcome
-from hacore.lab.sim.node_state import SimProcess
-from hacore.lab.sim.request_handlers import PROBE_GIVE_UP_S
-from hacore.lab.sim.state_checker import SafetyChecker
-from hacore.protocol.requests import Job, Outcome
+from hacore.core.daemons.worker import undetermined_outcome
+from hacore.core.protocol.requests import Job, Outcome
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.request_handlers import PROBE_GIVE_UP_S
+from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.lab.sim import skip_idle
-from hacore.lab.sim.faults.fault_injection import TIMING, FaultRun
-from hacore.lab.sim.simulator import Simulator
+from hacore_lab.sim import skip_idle
+from hacore_lab.sim.faults.fault_injection import TIMING, FaultRun
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from importlib import import_module
 from types import CodeType
 
-from hacore.documents.schema import SETTINGS, Resource
-from hacore.lab.sim.cluster_state import GROUP_PARTS
-from hacore.lab.sim.faults.fault_actions import QUICK_CHECK
-from hacore.lab.sim.node_links import fencing_setting
-from hacore.operations.jobs import JobOperations
-from hacore.operations.searches import CopySearch
+from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.operations.jobs import JobOperations
+from hacore.core.operations.searches import CopySearch
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
+from hacore_lab.sim.node_links import fencing_setting
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules

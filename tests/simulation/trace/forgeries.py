@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.lab.sim.trace_writer import write_traces
-from hacore.protocol.catalog import TABLES
+from hacore.core.protocol.catalog import TABLES
+from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.trace_writer import write_traces
 
 TraceLine = dict[str, Any]
 TraceFiles = dict[Path, list[TraceLine]]

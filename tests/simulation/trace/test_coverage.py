@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.coverage import (
+from hacore.core.protocol.catalog import TABLES
+from hacore.node.trace.reader import read_traces
+from hacore_lab.sim.coverage import (
     FAULT_SEEDS,
     SCENARIO_DIR,
     SCENARIOS,
@@ -19,8 +21,6 @@ from hacore.lab.sim.coverage import (
     seed_runs,
     simulated_coverage,
 )
-from hacore.protocol.catalog import TABLES
-from hacore.trace.reader import read_traces
 from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 from model_check.report.html_page import as_html
 from tests.simulation.trace.forgeries import TraceLine, write

@@ -12,19 +12,19 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main
-from hacore.documents.rules import parse_rules
-from hacore.documents.schema import RESOURCES, RULES, Resource, dump
-from hacore.explain.pending import explain_pending
-from hacore.explain.timeline import Timeline
-from hacore.explain.trace_evidence import NotInTraceError
-from hacore.explain.why import Answer, Question, explain_traced, find_in_traces
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.trace_writer import write_traces
-from hacore.protocol.locks import agent_lock_key
-from hacore.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
-from hacore.trace.reader import Traces, merge_traces, read_traces
+from hacore.admin.cli import main
+from hacore.admin.explain.pending import explain_pending
+from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.trace_evidence import NotInTraceError
+from hacore.admin.explain.why import Answer, Question, explain_traced, find_in_traces
+from hacore.core.documents.rules import parse_rules
+from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
+from hacore.node.trace.reader import Traces, merge_traces, read_traces
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.trace_writer import write_traces
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

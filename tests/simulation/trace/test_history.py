@@ -13,21 +13,21 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore import Cluster
-from hacore.api.store_access import connect_store, read_unchecked
-from hacore.api.traces import Explainer
-from hacore.cli import main
-from hacore.documents.schema import STATUS, Resource
-from hacore.errors import NotFoundError
-from hacore.explain.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory
-from hacore.explain.cluster_view import ClusterView
-from hacore.explain.history_store import append, read_history
-from hacore.explain.pending import explain_waiting
-from hacore.explain.timeline import Timeline
-from hacore.explain.why import Answer, Question
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
-from hacore.trace.incident_files import copy_traces
-from hacore.trace.reader import merge_traces, read_traces
+from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.admin.api.traces import Explainer
+from hacore.admin.cli import main
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.why import Answer, Question
+from hacore.core.documents.schema import STATUS, Resource
+from hacore.core.errors import NotFoundError
+from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory
+from hacore.node.history.history_store import append, read_history
+from hacore.node.trace.incident_files import copy_traces
+from hacore.node.trace.reader import merge_traces, read_traces
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
 from tests.simulation.trace.test_explain import SERVICES, Action, ask, give_command, lose_store
 from tests.simulation.tracing import untraced

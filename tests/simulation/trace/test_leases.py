@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.trace_writer import write_traces
-from hacore.lab.trace_check.checker import check
-from hacore.protocol.locks import agent_lock_key, expiry_key
+from hacore.core.protocol.locks import agent_lock_key, expiry_key
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.trace_writer import write_traces
+from hacore_lab.trace_check.checker import check
 from tests.simulation.trace.forgeries import TraceFiles, TraceLine, load, write
 
 LOCK = agent_lock_key("n2")

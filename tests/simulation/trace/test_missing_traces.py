@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.explain.pending import explain_pending
-from hacore.explain.timeline import Timeline
-from hacore.explain.trace_evidence import NotInTraceError
-from hacore.explain.why import Question
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.locks import MANAGER_LOCK_KEY
-from hacore.trace.reader import merge_traces, read_traces
+from hacore.admin.explain.pending import explain_pending
+from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.trace_evidence import NotInTraceError
+from hacore.admin.explain.why import Question
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.node.trace.reader import merge_traces, read_traces
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.trace.test_explain import SERVICES, ask, simulate
 from tests.simulation.tracing import untraced
 

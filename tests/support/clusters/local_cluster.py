@@ -5,7 +5,7 @@ import json
 import sys
 from pathlib import Path
 
-from hacore.lab.local.emulated_cluster import LocalCluster
+from hacore_lab.local.emulated_cluster import LocalCluster
 
 if __name__ == "__main__":
     plan = json.loads(Path(sys.argv[1]).read_text())

@@ -19,12 +19,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.config.directory import read_settings, timing_of
-from hacore.config.machine import CONFIG_NAME
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, read_file, read_process
-from hacore.protocol.durations import PRESETS, Timing
+from hacore.node.config.directory import read_settings, timing_of
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.fake_clocks import NodeClocks
 from tests.support.clusters.process_cluster import ROOT, Machines, ProcessCluster
 from tests.support.etcd.cluster import call_member

@@ -11,10 +11,10 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.core.protocol.requests import Committed
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import open_pidfd, read_process, signal_pidfd
-from hacore.protocol.requests import Committed
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.cluster import call_member
 

@@ -14,22 +14,22 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.api.node_queries import LocalClusterError, call_cluster
-from hacore.api.store_access import update
-from hacore.config.directory import create
-from hacore.config.machine import open_store
-from hacore.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
-from hacore.drivers.stores import Store
-from hacore.lab.local import overlap_detector
-from hacore.lab.local.demo import SERVICES
-from hacore.lab.local.emulated_cluster import NODE_VARIABLE
-from hacore.lab.local.event_feed import EventFeed
-from hacore.lab.trace_check.checker import check
+from hacore.admin.api.node_queries import LocalClusterError, call_cluster
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.protocol.requests import Committed, Snapshot
 from hacore.linux.procfs import descendants
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.protocol.requests import Committed, Snapshot
-from hacore.runtime.supervisor import is_daemon
-from hacore.trace.reader import decode_lines
+from hacore.node.config.directory import create
+from hacore.node.config.machine import open_store
+from hacore.node.runtime.supervisor import is_daemon
+from hacore.node.stores import Store
+from hacore.node.trace.reader import decode_lines
+from hacore_lab.local import overlap_detector
+from hacore_lab.local.demo import SERVICES
+from hacore_lab.local.emulated_cluster import NODE_VARIABLE
+from hacore_lab.local.event_feed import EventFeed
+from hacore_lab.trace_check.checker import check
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0

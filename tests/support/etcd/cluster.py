@@ -10,8 +10,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Snapshot
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
 from tests.support.etcd.network import Network
 

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from hacore.drivers.stores import Store
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.procfs import die_with_parent
-from hacore.protocol.requests import Snapshot
+from hacore.node.stores import Store
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
 

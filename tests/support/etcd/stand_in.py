@@ -12,8 +12,8 @@ from datetime import UTC, datetime, timedelta
 from email.utils import formatdate
 from pathlib import Path
 
-from hacore.config.credentials import CertificateAuthority
-from hacore.config.machine import CONFIG_NAME
+from hacore.node.config.credentials import CertificateAuthority
+from hacore.node.config.machine import CONFIG_NAME
 
 RISKS = 'accepted_risks = ["plain-http", "no-authentication"]'
 TLS_FILES = 'ca = "ca.pem"\ncert = "client.pem"\nkey = "client.key"'

@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from hacore.drivers.stores import etcd
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.node.stores import etcd
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.unit.cli.healthy_host import HealthyHost, findings_at
 

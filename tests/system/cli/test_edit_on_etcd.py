@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.api.store_access import read
-from hacore.cli import main
-from hacore.documents.schema import resources_of
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.admin.api.store_access import read
+from hacore.admin.cli import main
+from hacore.core.documents.schema import resources_of
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.system.cli.test_doctor_on_etcd import TRIAL

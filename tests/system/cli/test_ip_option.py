@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.ocf import DEFAULT_OCF_ROOT
-from hacore.drivers.services.service_processes import ServiceProcesses
-from hacore.testing import ServiceBrokenError, ServiceCalls
+from hacore.services.ocf import DEFAULT_OCF_ROOT
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster

@@ -1,7 +1,7 @@
 """``hacore logs``."""
 
-from hacore.config.machine import CONFIG_NAME
-from hacore.drivers.services.service_processes import service_file
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.services.service_processes import service_file
 from tests.support.needs import needs
 from tests.system.cli.test_processes import start_hacore, wait_for_exit
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -10,8 +10,8 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.web.metrics_server import MAX_CONNECTIONS
+from hacore.admin.web.metrics_server import MAX_CONNECTIONS
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT, hacore_command
 from tests.support.needs import needs
 from tests.support.watchdog_machine import wait_until

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.metrics import METRICS
-from hacore.documents.schema import RESOURCES, STATUS
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.admin.api.metrics import METRICS
+from hacore.core.documents.schema import RESOURCES, STATUS
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import FakeCluster, make_report

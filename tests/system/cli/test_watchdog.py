@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from hacore.api.watchdog_checks import RESET_TEST_COMMAND
-from hacore.config.machine import load_config
-from hacore.drivers.watchdogs import watchdog_info
-from hacore.drivers.watchdogs.watchdog_info import LOG_PATH
+from hacore.admin.api.watchdog_checks import RESET_TEST_COMMAND
 from hacore.linux.clock import boot_id, now_s
+from hacore.node.config.machine import load_config
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_info import LOG_PATH
 from tests.support.needs import needs_fuse
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -10,10 +10,10 @@ from contextlib import closing
 
 import pytest
 
-from hacore.api.cluster import Cluster
-from hacore.documents.node_reports import DRILL_REPORT
-from hacore.documents.rules import NodeAffinity, ResourceAffinity
-from hacore.documents.schema import RESOURCES, RULES, Resource, dump, resources_of
+from hacore.admin.api.cluster import Cluster
+from hacore.core.documents.node_reports import DRILL_REPORT
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
+from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump, resources_of
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
 
 WEB, DB, PASSWORD = "proc:web", "proc:db", b"password-in-a-file"

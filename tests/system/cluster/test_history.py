@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.requests import HISTORY
+from hacore.core.protocol.requests import HISTORY
 from tests.support.clusters.fake_clocks import needs_compiler
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import SECRET, run_hacore

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.pacemaker.clusters import HacoreCluster
-from hacore.protocol.durations import PRESETS
+from hacore.core.protocol.durations import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

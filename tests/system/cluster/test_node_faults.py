@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
+from hacore.admin.cli import main
+from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
-from hacore.protocol.durations import PRESETS
 from tests.support.bmc import attach_bmcs, needs_ipmi
 from tests.support.clusters import outages
 from tests.support.clusters.fake_clocks import needs_compiler

@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.pacemaker.clusters import HacoreCluster
 from benchmarks.pacemaker.trials import Run, take_all_cpu
-from hacore.protocol.durations import PRESETS
+from hacore.core.protocol.durations import PRESETS
 from tests.support.clusters import outages
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.etcd.member import needs_etcd

@@ -13,7 +13,7 @@ from tempfile import mkdtemp
 
 import pytest
 
-from hacore.lab.trace_check.checker import check
+from hacore_lab.trace_check.checker import check
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.network import Network, needs_namespaces
@@ -58,9 +58,9 @@ chmod +x usr/local/sbin/modprobe
 
 KILL_AT_CALL = """
 import os, subprocess, sys
-from hacore.api import doctor
-from hacore.cli import main
-from hacore.drivers.stores.etcd_gateway import Gateway
+from hacore.admin.api import doctor
+from hacore.admin.cli import main
+from hacore.node.stores.etcd_gateway import Gateway
 
 left = int(sys.argv.pop(1))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore import __version__
-from hacore.cli import COMMANDS
+from hacore.admin.cli import COMMANDS
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT
 
@@ -25,9 +25,8 @@ def test_unpacked_package_runs(package: Path, tmp_path: Path) -> None:
     (tmp_path / "usr/bin/python3").symlink_to("/usr/bin/python3")
     python = tmp_path / "usr/lib/hacore/bin/python"
     assert run(python, "-P", "usr/bin/hacore", "--version") == f"hacore {__version__}\n"
-    imports = (
-        "import apprise, hacore.api.metrics, hacore.api.setup.join, hacore.web.status_page, hacore.shared_data as data"
-    )
+    imports = "import apprise, hacore.admin.api.metrics, hacore.admin.api.setup.join, "
+    imports += "hacore.admin.web.status_page, hacore.shared_data as data"
     diagrams = Path(run(python, "-Pc", f"{imports}; print(data.find_shared('diagrams').resolve())").strip())
     assert diagrams == tmp_path / "usr/lib/hacore/share/hacore/diagrams"
     for tag in ("311", "312", "313"):

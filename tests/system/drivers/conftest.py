@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import service_processes
-from hacore.drivers.stores import Store
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.testing import ServiceCalls
+from hacore.node.stores import Store
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.sqlite import SqliteStore
+from hacore.services import service_processes
+from hacore_lab.testing import ServiceCalls
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster

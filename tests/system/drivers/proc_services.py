@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.testing import ServiceBrokenError, ServiceCalls
+from hacore.services import ServiceError
+from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 
 SID = "proc:web"
 TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes

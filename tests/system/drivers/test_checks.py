@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.checks import Check
-from hacore.drivers.check_runner import run_check
-from hacore.drivers.services.execution import wait_until
+from hacore.core.documents.checks import Check
 from hacore.linux import procfs
+from hacore.services.check_runner import run_check
+from hacore.services.execution import wait_until
 
 
 class StatusHandler(BaseHTTPRequestHandler):

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, check_definition, validate
-from hacore.testing import ServiceCalls
+from hacore.services import Config, ServiceError, check_definition, validate
+from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
 
@@ -40,15 +40,15 @@ ENTER_DAEMON_GROUP = "cd /sys/fs/cgroup; mkdir daemon; pgrep -f '[S]erviceCalls'
 """The process with the drivers comes from outside the machine's control groups, where it can create none."""
 START_TOGETHER = """
 import pathlib, sys, threading
-from hacore.testing import ServiceCalls
+from hacore_lab.testing import ServiceCalls
 for sid in sys.argv[1:]:
     threading.Thread(target=ServiceCalls(pathlib.Path("/run/hacore"), "node1").start, args=(sid, {})).start()
 """
 SEARCH_SHARE = """
 import pathlib, threading
-from hacore.protocol.requests import FindCopies, Job
-from hacore.runtime.service_searches import CopyFinder
-from hacore.runtime.workers import Workers
+from hacore.core.protocol.requests import FindCopies, Job
+from hacore.node.runtime.service_searches import CopyFinder
+from hacore.node.runtime.workers import Workers
 parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "options": "bind"}
 own, other = (Job("", f"ocf:{name}", "", {"agent": "heartbeat:Filesystem", "parameters": parameters}) for name in "ab")
 finder = CopyFinder(Workers("node1", pathlib.Path("/run/hacore"), None), threading.Event(), shares_machine=False)

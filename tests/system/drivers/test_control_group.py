@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import service_processes
-from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import control_group
 from hacore.linux.control_group import ControlGroup
-from hacore.testing import ServiceCalls
+from hacore.services import service_processes
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.system.drivers.proc_services import (

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from hacore.drivers.services import Config
-from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from hacore.services import Config
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.support.systemd_machine import SystemdMachine
 from tests.system.drivers.test_proxmox_resource import proxmox_cluster

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.durations import CallTimeout, Timing
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.durations import CallTimeout, Timing
+from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.node.stores import StoreError
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import wait_for
 
 pytestmark = pytest.mark.timed

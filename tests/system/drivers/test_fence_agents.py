@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.fence_agents import REFUSED_AGENTS, PowerError, find_agents, power_off, query_status, read_metadata
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, is_alive, read_process
+from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, find_agents, power_off, query_status, read_metadata
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
@@ -150,7 +150,7 @@ def test_hanging_agent_is_killed_with_its_children(log: Path) -> None:
 
 def test_agent_is_killed_in_time_even_if_its_starter_died(log: Path) -> None:
     levels, child = [[device(log, HANG_SCRIPT)]], log.parent / "log.child"
-    imports = "from hacore.drivers.fence_agents import power_off; from hacore.linux.clock import now_s"
+    imports = "from hacore.node.fence_agents import power_off; from hacore.linux.clock import now_s"
     script = f"{imports}; power_off({levels!r}, now_s() + 2)"
     with subprocess.Popen([sys.executable, "-c", script]) as starter:
         wait_for("the agent to hang", lambda: child.exists() and child.read_text().endswith("\n"))

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, ocf
-from hacore.drivers.services.held_resources import MountCheck
-from hacore.drivers.services.service_processes import ServiceProcesses
-from hacore.testing import ServiceBrokenError, ServiceCalls
+from hacore.services import ServiceError, ocf
+from hacore.services.held_resources import MountCheck
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER

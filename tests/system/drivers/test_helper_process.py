@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.execution.helper_process import ProcessResult
 from hacore.linux.own_process import raise_priority
+from hacore.services import ServiceError
+from hacore.services.execution import helper_process
+from hacore.services.execution.helper_process import ProcessResult
 from tests.support.needs import needs_priority
 from tests.system.drivers.zombies import find_zombies
 

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.stores import Store
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.explain.cluster_history import MAX_BYTES, SERVICES, Entry
-from hacore.explain.history_store import append, read_history
-from hacore.explain.observer import DaemonObserver
-from hacore.protocol.requests import EmitEvent
-from hacore.reports import history_writer
-from hacore.reports.history_writer import HistoryWriter
+from hacore.core.protocol.requests import EmitEvent
+from hacore.node.history.cluster_history import MAX_BYTES, SERVICES, Entry
+from hacore.node.history.history_store import append, read_history
+from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports import history_writer
+from hacore.node.reports.history_writer import HistoryWriter
+from hacore.node.stores import Store
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.store_locations import MAX_WAIT_S, StoreLocation, becomes_true, committed_revision, read_snapshot
 

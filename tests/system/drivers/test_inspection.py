@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.proc import ProcessDriver
-from hacore.evidence.readiness import Fingerprint, PartInventory, compare_inventories, judge_readiness
-from hacore.reports import inspection
-from hacore.reports.inspection import OneTimeKey
+from hacore.core.evidence.readiness import Fingerprint, PartInventory, compare_inventories, judge_readiness
+from hacore.node.reports import inspection
+from hacore.node.reports.inspection import OneTimeKey
+from hacore.services.proc import ProcessDriver
 from tests.support.inventories import InventoryComparison
 from tests.support.needs import needs
 from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine, needs_systemd

@@ -15,10 +15,10 @@ from typing import Any, Protocol
 
 import pytest
 
-from hacore.drivers.watchdogs import HardwareWatchdog
-from hacore.drivers.watchdogs.watchdog_device import LinuxWatchdog
-from hacore.drivers.watchdogs.watchdog_info import driver_modules, find_device, find_watchdogs, holder_pids
 from hacore.linux.clock import now_s
+from hacore.node.watchdogs import HardwareWatchdog
+from hacore.node.watchdogs.watchdog_device import LinuxWatchdog
+from hacore.node.watchdogs.watchdog_info import driver_modules, find_device, find_watchdogs, holder_pids
 from tests.support.machine_files import sysfs_files, write_machine_files
 from tests.support.needs import needs_fuse
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -104,7 +104,7 @@ def test_second_open_is_refused(make_machine: MachineFactory) -> None:
 
 HOLD_WATCHDOG_SOURCE = (
     "import sys, time; from pathlib import Path\n"
-    "from hacore.drivers.watchdogs.watchdog_device import LinuxWatchdog\n"
+    "from hacore.node.watchdogs.watchdog_device import LinuxWatchdog\n"
     "watchdog = LinuxWatchdog.open(Path(sys.argv[1]), 60.0); print(flush=True); time.sleep(600)"
 )
 

@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, check_definition, ocf, validate
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search
 from hacore.linux.control_group import find_cgroup
-from hacore.testing import ServiceBrokenError, ServiceCalls
+from hacore.services import Config, ServiceError, check_definition, ocf, validate
+from hacore.services.execution import helper_process
+from hacore.services.footprint import Footprint
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs, needs_control_groups
 from tests.support.other_user import NOBODY_UID, needs_root
 
@@ -370,7 +370,7 @@ def test_start_by_an_earlier_process_counts_as_running(
     agent.write(f"[ $1 = start ] && touch {tmp_path}/began && sleep 1000; exit 7")
     starter = f"""
 from pathlib import Path
-from hacore.testing import ServiceCalls
+from hacore_lab.testing import ServiceCalls
 ServiceCalls(Path("{resource.home}"), "node1").start("{SID}", {dict(agent.config)!r})
 """
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}

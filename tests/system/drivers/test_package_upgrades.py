@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from hacore.drivers.services import Config
+from hacore.services import Config
 from tests.support.needs import needs
 from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine, needs_systemd
 
@@ -33,9 +33,9 @@ SERVICES: dict[str, Config] = {
 LIST_BUSY = """
 import json, sys
 from pathlib import Path
-from hacore.drivers.services import local_host
-from hacore.operations.service import is_upgrading
-from hacore.protocol.requests import Job
+from hacore.services import local_host
+from hacore.core.operations.service import is_upgrading
+from hacore.core.protocol.requests import Job
 local_host.DPKG_PAUSE_S = float(sys.argv[1])
 host = local_host.LocalHost(Path("/run/hacore"), "node1")
 host.started.write("unit:own", {})
@@ -44,9 +44,9 @@ print(*(sid for sid, config in json.load(sys.stdin).items() if is_upgrading(host
 LIST_LACKS = """
 import os
 from pathlib import Path
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.reports.collectors import PrerequisiteCollector
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.node.reports.collectors import PrerequisiteCollector
 resources = dict.fromkeys(["unit:it", "unit:own"], Resource("node2"))
 duties = NodeDuties("node1", Status(), resources, LrmStatus(), Settings())
 collector = PrerequisiteCollector(Path("/run/hacore"))

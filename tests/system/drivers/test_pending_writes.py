@@ -12,15 +12,15 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services import pending_writes
-from hacore.drivers.services.local_host import LocalHost
-from hacore.drivers.services.proc import ProcessDriver
-from hacore.evidence.health import HealthTracker
-from hacore.evidence.observations import Processes
+from hacore.core.evidence.health import HealthTracker
+from hacore.core.evidence.observations import Processes
+from hacore.core.operations.jobs import JobOperations
+from hacore.core.protocol.requests import Job, Stop
 from hacore.linux import netlink
 from hacore.linux.netlink import find_orphaned_connections
-from hacore.operations.jobs import JobOperations
-from hacore.protocol.requests import Job, Stop
+from hacore.services import pending_writes
+from hacore.services.local_host import LocalHost
+from hacore.services.proc import ProcessDriver
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import NOBODY_UID

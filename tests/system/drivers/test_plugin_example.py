@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.schema import RESOURCES
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES
 from tests.support.clusters.process_cluster import ROOT, ProcessCluster
 from tests.support.needs import check_needs, needs
 
@@ -40,7 +40,7 @@ def test_example_has_fewer_than_100_lines() -> None:
 def test_contract_runs_outside_the_checkout(installed: Path, tmp_path: Path, bug: str, summary: str) -> None:
     shutil.copy(EXAMPLE / "test_site.py", tmp_path)
     (tmp_path / "conftest.py").write_text(
-        f"from hacore_site import SiteDriver\nfrom hacore.evidence.observations import Report\n{bug}"
+        f"from hacore_site import SiteDriver\nfrom hacore.core.evidence.observations import Report\n{bug}"
     )
     command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={tmp_path / 'temp'}"]
     variables = {**os.environ, "PYTHONPATH": str(installed), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}

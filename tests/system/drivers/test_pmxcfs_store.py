@@ -18,10 +18,10 @@ from zipfile import ZipFile
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.drivers.stores import StoreError, pmxcfs, pmxcfs_worker
-from hacore.drivers.stores.pmxcfs import REMOVALS_KEPT, PmxcfsStore
-from hacore.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.admin.cli import main
+from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.node.stores import StoreError, pmxcfs, pmxcfs_worker
+from hacore.node.stores.pmxcfs import REMOVALS_KEPT, PmxcfsStore
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
 from tests.support.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot

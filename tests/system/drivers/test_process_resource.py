@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, service_processes
-from hacore.drivers.services.proc import ProcessDriver
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
-from hacore.reports import service_logs
-from hacore.reports.service_logs import cap_logs
-from hacore.testing import ServiceCalls
+from hacore.node.reports import service_logs
+from hacore.node.reports.service_logs import cap_logs
+from hacore.services import ServiceError, service_processes
+from hacore.services.proc import ProcessDriver
+from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
 from tests.system.drivers.proc_services import (

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, proc
 from hacore.linux import process_search
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError, proc
+from hacore_lab.testing import ServiceCalls
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,

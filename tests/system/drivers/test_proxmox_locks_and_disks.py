@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from hacore.api.configuration import check_new_service
-from hacore.documents.schema import Resource
-from hacore.drivers.services import MoveFailedError, ServiceError, proxmox
-from hacore.errors import RefusedError
-from hacore.protocol.requests import Busy
+from hacore.admin.api.configuration import check_new_service
+from hacore.core.documents.schema import Resource
+from hacore.core.errors import RefusedError
+from hacore.core.protocol.requests import Busy
+from hacore.services import MoveFailedError, ServiceError, proxmox
 from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster
 
 __all__ = ["proxmox_cluster"]

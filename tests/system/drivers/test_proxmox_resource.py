@@ -13,17 +13,17 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import LrmStatus, ServiceRecord, Settings, Status
-from hacore.drivers.services import ServiceError, proxmox, validate
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.local_host import open_service
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
+from hacore.core.protocol.requests import Job, Spawn
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
-from hacore.protocol.requests import Job, Spawn
-from hacore.runtime.workers import Workers
-from hacore.testing import ServiceCalls
-from hacore.trace.recorder import Trace
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
+from hacore.services import ServiceError, proxmox, validate
+from hacore.services.execution import helper_process
+from hacore.services.local_host import open_service
+from hacore_lab.testing import ServiceCalls
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 from tests.support.store_locations import becomes_true
 

@@ -12,9 +12,9 @@ from types import MappingProxyType
 
 import pytest
 
-from hacore.drivers.services.service_processes import ServiceProcesses
 from hacore.linux import process_search, procfs
-from hacore.testing import ServiceCalls
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
 from tests.system.drivers.proc_services import (

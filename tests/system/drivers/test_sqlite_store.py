@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.stores import Store, StoreError, sqlite
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.protocol.requests import Committed, Document, Unavailable
+from hacore.core.protocol.requests import Committed, Document, Unavailable
+from hacore.node.stores import Store, StoreError, sqlite
+from hacore.node.stores.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 NOBODY_UID = 65534

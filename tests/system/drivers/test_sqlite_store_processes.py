@@ -15,16 +15,16 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.stores import Store, sqlite
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.node.stores import Store, sqlite
+from hacore.node.stores.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 CHILD = """
 import os, signal, sqlite3, sys, time
 from pathlib import Path
-from hacore.drivers.stores import sqlite
-from hacore.protocol.requests import Committed
+from hacore.node.stores import sqlite
+from hacore.core.protocol.requests import Committed
 
 def on_statement(act):
     "Open a store in which ``act`` sees every statement just before it runs."

@@ -15,12 +15,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-from hacore.daemons.replica_runs import InspectReplica, check, require_current
-from hacore.documents.node_reports import ReplicaReport
-from hacore.drivers.stores import Store, is_selected
-from hacore.errors import RefusedError
-from hacore.protocol.requests import ABSENT, HIDDEN, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.runtime.replica_claims import claim, run_on_store
+from hacore.core.daemons.replica_runs import InspectReplica, check, require_current
+from hacore.core.documents.node_reports import ReplicaReport
+from hacore.core.errors import RefusedError
+from hacore.core.protocol.requests import ABSENT, HIDDEN, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.node.runtime.replica_claims import claim, run_on_store
+from hacore.node.stores import Store, is_selected
 from tests.support.etcd.member import needs_etcd
 from tests.support.store_locations import StoreLocation, becomes_true, committed_revision, read_snapshot
 
@@ -213,8 +213,8 @@ def test_has_changed_reports_writes_of_this_process(store: Store) -> None:
 CHILD = """
 import os, signal, sys, time
 from pathlib import Path
-from hacore.drivers.stores import etcd, pmxcfs, sqlite
-from hacore.protocol.requests import Committed
+from hacore.node.stores import etcd, pmxcfs, sqlite
+from hacore.core.protocol.requests import Committed
 
 store, name = eval(sys.argv[1]), sys.argv[2]
 """

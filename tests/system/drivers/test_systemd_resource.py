@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, systemctl
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.unit import KILL_WAIT_S
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError, systemctl
+from hacore.services.execution import helper_process
+from hacore.services.unit import KILL_WAIT_S
+from hacore_lab.testing import ServiceCalls
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 
 START_SERVICE = """
 from pathlib import Path
-from hacore.testing import ServiceCalls
+from hacore_lab.testing import ServiceCalls
 ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
 ONESHOT = "Type=oneshot\nRemainAfterExit=yes"

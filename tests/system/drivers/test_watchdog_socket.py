@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient, WatchdogServer
+from hacore.core.protocol.requests import Accepted, Message, Refused
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import MAX_CLIENTS, MAX_LINE_BYTES, connect, listen
-from hacore.protocol.requests import Accepted, Message, Refused
+from hacore.node.watchdogs.multiplexer_socket import WatchdogClient, WatchdogServer
 
 ROOT = Path(__file__).parents[3]
 
@@ -354,7 +354,7 @@ def test_socket_in_use_is_not_replaced(path: Path, mux: WatchdogServer) -> None:
 
 def test_stale_socket_file_is_replaced(path: Path) -> None:
     program = (
-        "import sys; from pathlib import Path; from hacore.drivers.watchdogs.multiplexer_socket import WatchdogServer\n"
+        "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogServer\n"
         "mux = WatchdogServer(Path(sys.argv[1])); print(flush=True); mux.receive(float('inf'))"
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
@@ -379,7 +379,7 @@ def test_stale_socket_file_is_replaced(path: Path) -> None:
 
 def test_killed_client_is_gone(path: Path, mux: WatchdogServer) -> None:
     program = (
-        "import sys; from pathlib import Path; from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient\n"
+        "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogClient\n"
         "client = WatchdogClient(Path(sys.argv[1]), 600.0); client.open(5.0)"
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT)}

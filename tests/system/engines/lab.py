@@ -19,7 +19,7 @@ from typing import Any, Generic, TypeVar
 
 import pytest
 
-from hacore.drivers.stores.etcd import EtcdStore
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
@@ -148,8 +148,8 @@ class EngineMachine(LabMachine):
         """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""
         return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
 from pathlib import Path
-from hacore.drivers.services import ServiceError
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError
+from hacore_lab.testing import ServiceCalls
 try:
     print(repr(ServiceCalls(Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
 except ServiceError as problem:

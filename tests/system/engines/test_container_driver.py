@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError
-from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from hacore.services import Config, ServiceError
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.execution import wait_until
+from hacore.services.execution import wait_until
 from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, follow_guide
 from tests.system.engines.guide import ROUNDS, SAMPLE_INTERVAL_S, cut_power, isolate, stop_units
 from tests.system.engines.lab import MAX_WAIT_S

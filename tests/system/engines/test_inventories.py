@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config
+from hacore.services import Config
 from tests.support.inventories import InventoryComparison
 from tests.system.engines.guests import FILE, GUEST_MARKS, Disk, write_guest
 from tests.system.engines.lab import IMAGE, EngineMachine

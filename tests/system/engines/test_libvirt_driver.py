@@ -5,9 +5,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from hacore.drivers.services import ServiceError
-from hacore.drivers.services.execution import wait_until
-from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from hacore.services import ServiceError
+from hacore.services.execution import wait_until
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.system.engines.guests import FILE, GUEST_MARKS, PORT, QEMU, Disk, write_guest
 from tests.system.engines.lab import MAX_WAIT_S, EngineMachine
 

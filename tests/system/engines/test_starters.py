@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.drivers.services import Config
+from hacore.services import Config
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
 pytestmark = LAB_MARKS

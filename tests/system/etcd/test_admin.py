@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import SECRET_KEY
-from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_admin import EtcdAdmin
-from hacore.protocol.requests import HISTORY, Committed, Snapshot
+from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.protocol.requests import HISTORY, Committed, Snapshot
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.stores import StoreError
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import EtcdAdmin
 from tests.support.etcd.member import EtcdMember, free_port, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
 
@@ -78,7 +78,7 @@ def test_monitor_reads_all_but_the_key_of_the_peers(
 
 
 def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.drivers.stores.etcd_admin.ABANDONED_S", 0.5)
+    monkeypatch.setattr("hacore.node.stores.etcd_admin.ABANDONED_S", 0.5)
     client_url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     with one_member(tmp_path) as first:
         backend, admin = configure(tmp_path, first.url), EtcdAdmin((first.url,), None, PASSWORD)

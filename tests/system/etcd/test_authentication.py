@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main
-from hacore.config.credentials import CertificateAuthority
-from hacore.config.directory import read_settings, timing_of
-from hacore.config.machine import CONFIG_NAME, load_config, open_store
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import MEMBERS
-from hacore.drivers.stores import Store, StoreError
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_connection import TlsFiles
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.admin.cli import main
+from hacore.core.documents.schema import MEMBERS
+from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.node.config.credentials import CertificateAuthority
+from hacore.node.config.directory import read_settings, timing_of
+from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.stores import Store, StoreError
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_connection import TlsFiles
 from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs

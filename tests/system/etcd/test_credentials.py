@@ -12,12 +12,12 @@ import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from hacore.cli import main
-from hacore.config.machine import CONFIG_NAME, load_config
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.schema import MEMBERS
-from hacore.drivers.stores import StoreError
-from hacore.drivers.stores.etcd_connection import read_expiry_s
+from hacore.admin.cli import main
+from hacore.core.documents.schema import MEMBERS
+from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.stores import StoreError
+from hacore.node.stores.etcd_connection import read_expiry_s
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
 

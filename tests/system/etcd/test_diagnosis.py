@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.doctor import check_store
-from hacore.config.machine import open_store
-from hacore.drivers.stores import etcd_admin
+from hacore.admin.api.doctor import check_store
+from hacore.node.config.machine import open_store
+from hacore.node.stores import etcd_admin
 from tests.support.etcd.cluster import EtcdCluster, wait_for
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.etcd.network import needs_namespaces

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 import pytest
 
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.drivers.stores.etcd_admin import read_known_members
-from hacore.protocol.requests import Committed
+from hacore.core.protocol.requests import Committed
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import read_known_members
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, wait_for_answer
 
 pytestmark = needs_etcd

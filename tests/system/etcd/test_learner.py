@@ -3,8 +3,8 @@
 from contextlib import closing, suppress
 from pathlib import Path
 
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Committed, Unavailable
+from hacore.core.protocol.requests import Committed, Unavailable
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, wait_for
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, one_member, wait_for_answer
 

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.config.directory import create
-from hacore.config.machine import CONFIG_NAME
-from hacore.drivers.stores import StoreError, etcd_admin
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.admin.cli import main
+from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.node.config.directory import create
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.stores import StoreError, etcd_admin
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 

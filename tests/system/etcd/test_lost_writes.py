@@ -4,8 +4,8 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import Committed, Unavailable
+from hacore.core.protocol.requests import Committed, Unavailable
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 
 

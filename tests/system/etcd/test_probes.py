@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.status_reader import diagnose_outage
-from hacore.config.machine import open_store
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.evidence.etcd_verdicts import MemberVerdict, judge_member
+from hacore.admin.api.status_reader import diagnose_outage
+from hacore.core.evidence.etcd_verdicts import MemberVerdict, judge_member
+from hacore.node.config.machine import open_store
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd import stand_in
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, serve_metrics, write_certificates, write_store_config

@@ -12,9 +12,9 @@ from contextlib import closing
 
 import pytest
 
-from hacore.drivers.stores import etcd
-from hacore.drivers.stores.etcd_gateway import Gateway
-from hacore.protocol.requests import Committed, Conflict, Unavailable
+from hacore.core.protocol.requests import Committed, Conflict, Unavailable
+from hacore.node.stores import etcd
+from hacore.node.stores.etcd_gateway import Gateway
 from tests.support.etcd.cluster import EtcdCluster, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

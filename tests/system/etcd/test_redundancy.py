@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.api.doctor import check_store
-from hacore.api.store_checks import check_endpoints
-from hacore.cli import main
-from hacore.config.credentials import LIFETIME, CertificateAuthority
-from hacore.config.machine import CONFIG_NAME, open_store
-from hacore.runtime.lease_messages import listener_key
+from hacore.admin.api.doctor import check_store
+from hacore.admin.api.store_checks import check_endpoints
+from hacore.admin.cli import main
+from hacore.node.config.credentials import LIFETIME, CertificateAuthority
+from hacore.node.config.machine import CONFIG_NAME, open_store
+from hacore.node.runtime.lease_messages import listener_key
 from tests.support.etcd.cluster import EtcdCluster, wait_for
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.etcd.network import needs_namespaces

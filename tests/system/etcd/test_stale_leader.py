@@ -13,8 +13,8 @@ from contextlib import closing
 from threading import Thread
 from urllib.parse import urlsplit
 
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import Committed, Conflict, Unavailable
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import Committed, Conflict, Unavailable
 from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces

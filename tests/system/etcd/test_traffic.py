@@ -9,10 +9,10 @@ from urllib.request import urlopen
 
 import pytest
 
-from hacore.daemons.crm import Crm
-from hacore.drivers.stores import etcd
-from hacore.drivers.stores.etcd import EtcdStore
-from hacore.protocol.requests import HISTORY, Committed, Conflict, Unavailable
+from hacore.core.daemons.crm import Crm
+from hacore.core.protocol.requests import HISTORY, Committed, Conflict, Unavailable
+from hacore.node.stores import etcd
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, wait_for
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, one_member, wait_for_answer
 

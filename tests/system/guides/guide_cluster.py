@@ -16,11 +16,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.documents.schema import lrm_of, resources_of, status_of
+from hacore.core.documents.schema import lrm_of, resources_of, status_of
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import remove_empty_cgroups
-from hacore.protocol.requests import Snapshot
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 from tests.support.doc_commands import read_sections

@@ -18,15 +18,15 @@ from xml.etree import ElementTree
 
 import pytest
 
-from hacore.api.cluster_file import read_cluster_file
-from hacore.api.configuration import Configuration, place
-from hacore.documents.rules import close_transitively
-from hacore.documents.schema import MEMBERS, Settings
-from hacore.importing.translation import Remark, Translation
-from hacore.lab.sim import cluster_state, simulated_host
-from hacore.lab.sim.simulator import Simulator
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Document, Snapshot
+from hacore.admin.api.cluster_file import read_cluster_file
+from hacore.admin.api.configuration import Configuration, place
+from hacore.admin.importing.translation import Remark, Translation
+from hacore.core.documents.rules import close_transitively
+from hacore.core.documents.schema import MEMBERS, Settings
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore_lab.sim import cluster_state, simulated_host
+from hacore_lab.sim.simulator import Simulator
 from tests.support.cibs import location, number_ids, translate
 from tests.support.needs import SEARCH_PATH
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import Table
-from hacore.protocol.tables import RESTART_REQUESTED
-from hacore.protocol.tables.lrm_table import LRM, WORKER_RUNNING
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import RESTART_REQUESTED
+from hacore.core.protocol.tables.lrm_table import LRM, WORKER_RUNNING
 from model_check.checks.runner import TableSource
 from model_check.checks.tla_spec import check_refinement
 from model_check.models.configs import REFINEMENT_CONFIGS, SINGLE_FAILOVER_CONFIG, ModelConfig

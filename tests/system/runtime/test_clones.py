@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import store_path
-from hacore.lab.local.demo import TIMING
 from hacore.linux.file_locks import lock_holder_pid
+from hacore.node.config.directory import store_path
+from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,

@@ -4,9 +4,9 @@ import threading
 
 import pytest
 
-from hacore.protocol.requests import FindCopies, Job, StopCopy
-from hacore.runtime.service_searches import CopyFinder
-from hacore.testing import ServiceCalls
+from hacore.core.protocol.requests import FindCopies, Job, StopCopy
+from hacore.node.runtime.service_searches import CopyFinder
+from hacore_lab.testing import ServiceCalls
 from tests.support.watchdog_machine import wait_until
 from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
 

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.explain.timeline import Timeline
-from hacore.explain.why import Question
-from hacore.lab.local import demo, overlap_detector
-from hacore.lab.local.demo import NODES, SERVICES, Demo, FaultResult
-from hacore.lab.local.event_feed import narrate
-from hacore.trace.reader import merge_traces, read_traces
+from hacore.admin.cli import main
+from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.why import Question
+from hacore.node.trace.reader import merge_traces, read_traces
+from hacore_lab.local import demo, overlap_detector
+from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
+from hacore_lab.local.event_feed import narrate
 from tests.simulation.trace.test_explain import ask
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, Event, kill_processes
 

@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.drivers.services import pending_writes
-from hacore.drivers.services.proc import ProcessDriver
-from hacore.drivers.services.service_processes import service_file
-from hacore.evidence.observations import Observations, Processes, Unknown
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.evidence.observations import Observations, Processes, Unknown
+from hacore.core.operations.driver import Containment, NotInstalledError
+from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.linux import disk_flush, procfs, shared_storage
 from hacore.linux.clock import now_s
-from hacore.operations.driver import Containment, NotInstalledError
-from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
-from hacore.runtime.service_killer import ContainmentCollector
+from hacore.node.runtime.service_killer import ContainmentCollector
+from hacore.services import pending_writes
+from hacore.services.proc import ProcessDriver
+from hacore.services.service_processes import service_file
 from tests.system.runtime.test_reset_decision import DECLARED, find_reasons
 from tests.system.runtime.test_service_killer import Node
 
@@ -107,7 +107,7 @@ def test_nothing_has_ended_while_processes_cannot_be_listed(node: Node, monkeypa
 
 def test_kill_does_not_count_during_a_package_upgrade(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """tests/system/drivers/test_package_upgrades.py shows with the real dpkg when a service is being upgraded."""
-    monkeypatch.setattr("hacore.operations.service.is_upgrading", lambda *_: True)
+    monkeypatch.setattr("hacore.core.operations.service.is_upgrading", lambda *_: True)
     assert not kill(node, LOCAL)
     assert find_reasons(node, LOCAL) == ("proc:it is not contained: a package upgrade may start it again",)
 

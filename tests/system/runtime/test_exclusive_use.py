@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.schema import RESOURCES, Resource
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 
 AGENT = """#!/bin/sh

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from hacore.lab.local.demo import SERVICES, TIMING
 from hacore.linux.clock import now_s
+from hacore_lab.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import Event, ProcessCluster
 
 pytestmark = pytest.mark.timed

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import SETTINGS, settings_of
-from hacore.lab.local.demo import TIMING
+from hacore.core.documents.schema import SETTINGS, settings_of
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.linux.clock import now_s
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
-from hacore.runtime import crm_host
+from hacore.node.runtime import crm_host
+from hacore_lab.local.demo import TIMING
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.assignments import MAX_PROBES
+from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, Health, Job, Outcome, Spawn
 from hacore.linux import procfs
-from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, Health, Job, Outcome, Spawn
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 from tests.support.store_locations import becomes_true
 from tests.system.runtime.test_groups import CONFIG, SID, Node, make_group, node

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import store_path
-from hacore.documents.schema import RESOURCES, SETTINGS, STATUS
-from hacore.protocol.locks import MANAGER_LOCK_KEY
+from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.node.config.directory import store_path
 from tests.support.clusters.process_cluster import ProcessCluster
 
 NOT_UTF8 = r'"M\udcfcller"'

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
-from hacore.documents.schema import RESOURCES, Resource
+from hacore.admin.api.store_access import update
+from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
+from hacore.core.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
 from hacore.linux.hardware import read_machine, read_size
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster

@@ -13,15 +13,15 @@ from typing import Any
 
 import pytest
 
-from hacore.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
+from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
 
 ROOT = Path(__file__).parents[3]
 
 CLUSTER_SOURCE = """
 import sys
 from pathlib import Path
-from hacore.lab.local.emulated_cluster import LocalCluster
-from hacore.api.node_queries import LocalClusterError
+from hacore_lab.local.emulated_cluster import LocalCluster
+from hacore.admin.api.node_queries import LocalClusterError
 
 directory, init, *nodes = sys.argv[1:]
 
@@ -39,7 +39,7 @@ INIT_SOURCE = """
 import os, signal, subprocess, sys, time
 from pathlib import Path
 from hacore.linux.procfs import kill_descendants
-from hacore.drivers.watchdogs.emulated import EmulatedWatchdogClient
+from hacore.node.watchdogs.emulated import EmulatedWatchdogClient
 
 home = Path(os.environ["HACORE_NODE"])
 stops = []

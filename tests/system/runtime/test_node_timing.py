@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import SETTINGS, dump, settings_of
+from hacore.core.documents.schema import SETTINGS, dump, settings_of
+from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import ProcessCluster
 
 

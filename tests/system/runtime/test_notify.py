@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.machine import CONFIG_NAME
-from hacore.protocol.requests import EmitEvent
-from hacore.reports import log
-from hacore.reports.log import Notifier
+from hacore.core.protocol.requests import EmitEvent
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.reports import log
+from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 

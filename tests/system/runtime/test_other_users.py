@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.machine import CONFIG_NAME, Config, ConfigError, load_config
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.unix_socket import listen
-from hacore.trace.recorder import Trace
+from hacore.node.config.machine import CONFIG_NAME, Config, ConfigError, load_config
+from hacore.node.trace.recorder import Trace
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
 from tests.support.needs import needs
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import read_settings, store_path, timing_of
-from hacore.config.machine import CONFIG_NAME
-from hacore.lab.local.demo import TIMING
+from hacore.core.protocol.requests import Committed
 from hacore.linux.procfs import children
-from hacore.protocol.requests import Committed
-from hacore.runtime.supervisor import is_waiting_spare
+from hacore.node.config.directory import read_settings, store_path, timing_of
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.runtime.supervisor import is_waiting_spare
+from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster

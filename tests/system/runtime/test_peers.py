@@ -16,17 +16,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import read_unchecked
-from hacore.config.directory import create, store_path
-from hacore.config.machine import Config, ConfigError, parse_config
-from hacore.documents.schema import SECRET_KEY
-from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.store_access import read_unchecked
+from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
-from hacore.runtime.joining import NodeStore
-from hacore.runtime.lease_messages import (
+from hacore.node.config.directory import create, store_path
+from hacore.node.config.machine import Config, ConfigError, parse_config
+from hacore.node.runtime.joining import NodeStore
+from hacore.node.runtime.lease_messages import (
     COPY_NAME,
     LOOPBACK,
     MONITOR_DIRECTORY,
@@ -37,6 +36,7 @@ from hacore.runtime.lease_messages import (
     ping_peers,
     request_round,
 )
+from hacore.node.stores.sqlite import SqliteStore
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
@@ -114,7 +114,7 @@ def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
 
 
 def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.runtime.lease_messages.REQUESTED_ROUND_INTERVAL_S", 3600.0)
+    monkeypatch.setattr("hacore.node.runtime.lease_messages.REQUESTED_ROUND_INTERVAL_S", 3600.0)
     copy = wait_for(alpha.load_monitor_copy)
     for is_requested, is_woken in ((False, False), (True, True), (True, False)):
         alpha.wake.clear()
@@ -125,7 +125,7 @@ def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch:
 
 
 def test_status_wakes_the_master_but_believes_only_a_renewal(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.status_reader.now_s", count(step=1.0).__next__)
+    monkeypatch.setattr("hacore.admin.api.status_reader.now_s", count(step=1.0).__next__)
     alpha.store.transact({}, {MANAGER_LOCK_KEY: Lock("alpha", 1).to_document()})
     assert not StatusReader(alpha.home, alpha.store).read(with_power=False).master.active
     assert alpha.wake.wait(MAX_WAIT_S)

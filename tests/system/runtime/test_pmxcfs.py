@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import read_settings, timing_of
-from hacore.config.machine import CONFIG_NAME
-from hacore.lab.local.emulated_cluster import NODE_VARIABLE
-from hacore.lab.trace_check.checker import check
+from hacore.node.config.directory import read_settings, timing_of
+from hacore.node.config.machine import CONFIG_NAME
+from hacore_lab.local.emulated_cluster import NODE_VARIABLE
+from hacore_lab.trace_check.checker import check
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,
@@ -64,7 +64,7 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
 
 OWN_MOUNT_SCRIPT = f"""
 import os
-from hacore.drivers.stores import pmxcfs
+from hacore.node.stores import pmxcfs
 spawn, node = pmxcfs._spawn, "/pve" + os.environ.get("{NODE_VARIABLE}", "1")[-1]
 pmxcfs._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1", node), *pipes)
 """

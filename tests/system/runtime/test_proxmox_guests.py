@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.schema import RESOURCES, Resource
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.system.drivers.test_proxmox_resource import FakeProxmox

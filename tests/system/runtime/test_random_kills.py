@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local.demo import SERVICES, TIMING
 from hacore.linux.procfs import descendants
+from hacore_lab.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 
 VICTIM_KINDS = ("init", "watchdog", "crm", "lrm", "service", "any")

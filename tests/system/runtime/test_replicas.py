@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.node_reports import REPLICAS_REPORT, read_current
-from hacore.documents.schema import RESOURCES, Resource
+from hacore.admin.api.store_access import update
+from hacore.core.documents.node_reports import REPLICAS_REPORT, read_current
+from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.plugins import write_metadata
 
 PLUGIN = """
 import json
 from pathlib import Path
-from hacore.documents.node_reports import ReplicaReport
-from hacore.drivers.services.proc import ProcessDriver
-from hacore.evidence.verdicts import judge
-from hacore.operations.driver import Replicated
+from hacore.core.documents.node_reports import ReplicaReport
+from hacore.services.proc import ProcessDriver
+from hacore.core.evidence.verdicts import judge
+from hacore.core.operations.driver import Replicated
 
 class Plugin(ProcessDriver, Replicated):
     repeat_claim = lambda *_: None

@@ -12,10 +12,10 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.drivers.services import pending_writes
+from hacore.core.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from hacore.linux import shared_storage
 from hacore.linux.clock import now_s
-from hacore.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
+from hacore.services import pending_writes
 from tests.support.clusters.process_cluster import ProcessCluster, run_hacore
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
@@ -34,7 +34,7 @@ time.sleep(1000)
 """
 READ_RECORD = """
 import pathlib, sys
-from hacore.runtime.service_killer import ResetRecord
+from hacore.node.runtime.service_killer import ResetRecord
 print(ResetRecord(pathlib.Path(sys.argv[1])).reasons)
 """
 

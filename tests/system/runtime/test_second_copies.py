@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.documents.schema import RESOURCES, Resource
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 
 AGENT = """#!/bin/sh

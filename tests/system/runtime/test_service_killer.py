@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import Config
-from hacore.drivers.services.service_processes import ServiceProcesses
+from hacore.core.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import find_process
-from hacore.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
-from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.workers import Workers
-from hacore.testing import ServiceCalls
-from hacore.trace.recorder import Trace
+from hacore.node.runtime.service_killer import ServiceKiller
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
+from hacore.services import Config
+from hacore.services.service_processes import ServiceProcesses
+from hacore_lab.testing import ServiceCalls
 from tests.support.store_locations import becomes_true
 from tests.support.watchdog_machine import ROOT, wait_until
 
@@ -144,8 +144,8 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
     (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
     script = f"""
 import os, pathlib, time
-from hacore.testing import ServiceCalls
-from hacore.drivers.services.execution import OperationThread
+from hacore_lab.testing import ServiceCalls
+from hacore.services.execution import OperationThread
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)
 os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"

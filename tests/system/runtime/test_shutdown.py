@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import store_path
-from hacore.documents.schema import lrm_of
+from hacore.core.documents.schema import lrm_of
 from hacore.linux.file_locks import lock_holder_pid
+from hacore.node.config.directory import store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 pytestmark = pytest.mark.slow

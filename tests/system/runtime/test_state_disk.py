@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.local.demo import TIMING
+from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only

@@ -11,15 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.events.index import TraceIndex
-from hacore.documents.redaction import hide_document
-from hacore.documents.schema import RESOURCES
-from hacore.lab.local.event_feed import EventFeed
-from hacore.lab.trace_check.checker import check
-from hacore.linux.procfs import descendants
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import (
+from hacore.admin.api.events.index import TraceIndex
+from hacore.core.documents.redaction import hide_document
+from hacore.core.documents.schema import RESOURCES
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import (
     Committed,
     DescribeServices,
     Document,
@@ -31,10 +28,13 @@ from hacore.protocol.requests import (
     Transact,
     Unavailable,
 )
-from hacore.protocol.table import Table
-from hacore.trace import recorder
-from hacore.trace.reader import read_traces
-from hacore.trace.recorder import Trace
+from hacore.core.protocol.table import Table
+from hacore.linux.procfs import descendants
+from hacore.node.trace import recorder
+from hacore.node.trace.reader import read_traces
+from hacore.node.trace.recorder import Trace
+from hacore_lab.local.event_feed import EventFeed
+from hacore_lab.trace_check.checker import check
 from tests.support.clusters.process_cluster import SECRET, Event, ProcessCluster
 
 DAEMONS = ("watchdog", "crm", "lrm")

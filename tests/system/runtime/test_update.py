@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.store_access import update
-from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import UPDATE, Update, update_of
+from hacore.admin.api.store_access import update
+from hacore.core.documents.schema import UPDATE, Update, update_of
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.own_process import own_command
+from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
 
@@ -118,7 +118,7 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
 def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_metadata(tmp_path / "site", "disk", '[project.entry-points."hacore.services"]\ndisk = "hacore_disk:Plugin"')
     module = tmp_path / "site/hacore_disk.py"
-    module.write_text("from hacore.drivers.services.proc import ProcessDriver as Plugin")
+    module.write_text("from hacore.services.proc import ProcessDriver as Plugin")
     monkeypatch.setenv("PYTHONPATH", str(module.parent))
     with closing(ProcessCluster(tmp_path, timing=TIMING)) as cluster:
         cluster.settle()

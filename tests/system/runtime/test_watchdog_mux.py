@@ -18,13 +18,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.directory import TIMING_VARIABLE, create
-from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient
+from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from hacore.linux import tasks
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord, SystemdNotifier
 from hacore.linux.tasks import BackgroundWriter
-from hacore.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
+from hacore.node.config.directory import TIMING_VARIABLE, create
+from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.needs import needs_fuse
 from tests.support.other_user import needs_root
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -118,7 +118,7 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
     assert node.client.close() == Accepted()
     for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
         modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
-        assert modules[-1] == "hacore.runtime.multiplexer_host"
+        assert modules[-1] == "hacore.node.runtime.multiplexer_host"
         assert not {"click", "importlib.metadata", "ssl"} & set(modules)
 
 

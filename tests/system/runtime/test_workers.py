@@ -12,19 +12,19 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.daemons.assignments import MAX_PROBES
-from hacore.drivers.services import local_host, split_config
-from hacore.drivers.services.execution import helper_process
-from hacore.drivers.services.footprint import Footprint
-from hacore.drivers.services.proc import MAX_DELEGATING_STARTS, ProcessDriver
+from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.operations import jobs
+from hacore.core.operations.driver import with_timeouts_of
+from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.linux.process_search import find_process
 from hacore.linux.tasks import MIN_CROWD, Task
-from hacore.operations import jobs
-from hacore.operations.driver import with_timeouts_of
-from hacore.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
-from hacore.runtime import workers
-from hacore.runtime.workers import Workers
-from hacore.trace.recorder import Trace
+from hacore.node.runtime import workers
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
+from hacore.services import local_host, split_config
+from hacore.services.execution import helper_process
+from hacore.services.footprint import Footprint
+from hacore.services.proc import MAX_DELEGATING_STARTS, ProcessDriver
 from tests.support.store_locations import becomes_true
 
 SID, ADDRESS = "ocf:it", "ocf:address"
@@ -221,7 +221,7 @@ def test_only_a_watched_process_without_a_health_check_is_self_reporting(node: W
         (outcome,) = (it for it in node.workers.collect_outcomes(CollectOutcomes()) if it.code == "success")
         return outcome.is_self_reporting
 
-    with patch("hacore.reports.monitoring.open_pidfd", side_effect=OSError("too many open files")):
+    with patch("hacore.node.reports.monitoring.open_pidfd", side_effect=OSError("too many open files")):
         assert not is_self_reporting("started")
         assert not is_self_reporting("watch")
     assert is_self_reporting("watch")

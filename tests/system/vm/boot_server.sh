@@ -24,7 +24,7 @@ if [ ! -e etc/installed ]; then
     rm -f etc/systemd/system/multi-user.target.wants/etcd.service
     cp srv/hacore/units/* usr/lib/systemd/system/
     echo 'import sys; sys.path.insert(0, "/srv/hacore")' > usr/lib/python3/dist-packages/hacore.pth
-    printf '#!/usr/bin/python3 -P\nfrom hacore.cli import main\nmain()\n' > usr/bin/hacore
+    printf '#!/usr/bin/python3 -P\nfrom hacore.admin.cli import main\nmain()\n' > usr/bin/hacore
     printf '#!/bin/sh\nshift 2; dpkg --status "$@" > /dev/null\n' > usr/local/bin/apt-get
     chmod +x usr/bin/hacore usr/local/bin/apt-get
 

@@ -26,8 +26,8 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.api.status_reader import ClusterStatus
-from hacore.drivers.stores import StoreError
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.node.stores import StoreError
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import EtcdMember, needs_etcd

@@ -49,8 +49,8 @@ MULTIPLEXER_SOURCE = """
 import os, signal, sys
 from pathlib import Path
 from hacore.linux.clock import now_s
-from hacore.drivers.watchdogs.watchdog_device import LinuxWatchdog
-from hacore.runtime.multiplexer_host import run_watchdog_mux
+from hacore.node.watchdogs.watchdog_device import LinuxWatchdog
+from hacore.node.runtime.multiplexer_host import run_watchdog_mux
 
 feed, pause_at = LinuxWatchdog.feed, Path("/tmp/pause_at")
 
@@ -105,7 +105,7 @@ def _insert_module(file: Path, options: str) -> None:
 
 def run_hacore(*words: str) -> str:
     """Run a hacore command, which may fail, and return its output."""
-    from hacore.cli import main  # noqa: PLC0415 - it is found since main has put it on the path
+    from hacore.admin.cli import main  # noqa: PLC0415 - it is found since main has put it on the path
 
     output = io.StringIO()
     with redirect_stdout(output), redirect_stderr(output), suppress(SystemExit):
@@ -158,7 +158,7 @@ def main() -> None:
 
 
 def make_cluster() -> None:
-    from hacore.config.directory import create  # noqa: PLC0415 - as above
+    from hacore.node.config.directory import create  # noqa: PLC0415 - as above
 
     create(CLUSTER, ["alpha"], TIMING)
     (CLUSTER / "hacore.toml").write_text('[watchdog]\ndevice = "auto"\n')
@@ -266,9 +266,9 @@ def survive() -> None:
 def run_multiplexer(fault: str) -> None:
     """Guard a client that never moves its deadline, and inject a fault. Until the reset, report the time since the
     fault or, if it is a pause between reading the clock and feeding, since the deadline."""
-    from hacore.config.machine import state_path  # noqa: PLC0415
-    from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
-    from hacore.protocol.durations import Timing  # noqa: PLC0415
+    from hacore.core.protocol.durations import Timing  # noqa: PLC0415
+    from hacore.node.config.machine import state_path  # noqa: PLC0415
+    from hacore.node.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
 
     timing = Timing(**TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
@@ -299,9 +299,9 @@ def run_multiplexer(fault: str) -> None:
 
 def outlast_pause() -> None:
     """Pause the multiplexer for longer than ``hardware_s``. Then report the time since the deadline until the reset."""
-    from hacore.config.machine import state_path  # noqa: PLC0415
-    from hacore.drivers.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
-    from hacore.protocol.durations import Timing  # noqa: PLC0415
+    from hacore.core.protocol.durations import Timing  # noqa: PLC0415
+    from hacore.node.config.machine import state_path  # noqa: PLC0415
+    from hacore.node.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
 
     timing = Timing(**TOLERANT_TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
@@ -428,7 +428,7 @@ def await_connections(port: str, state: str) -> None:
 
 
 def observe_storage(timeout_s: str) -> None:
-    from hacore.drivers.services import pending_writes  # noqa: PLC0415 - as above
+    from hacore.services import pending_writes  # noqa: PLC0415 - as above
 
     pending_writes.TIMEOUT_S = float(timeout_s)
     report("output", " | ".join(observation.text for observation in pending_writes.observe_storage("proc:writer")))

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, StartRefusedError
-from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from hacore.services import ServiceError, StartRefusedError
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.system.vm.drbd_lab import LAB_MARKS, MAX_WAIT_S, SHELL_PORT, Lab, Server, wait_for
 
 pytestmark = LAB_MARKS
@@ -17,8 +17,8 @@ pytestmark = LAB_MARKS
 SID = "drbd:shop"
 DRIVER = """
 import os, pathlib, pickle, sys
-from hacore.drivers.services import ServiceError
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError
+from hacore_lab.testing import ServiceCalls
 while True:
     method, sid, *arguments = pickle.load(sys.stdin.buffer)
     try:

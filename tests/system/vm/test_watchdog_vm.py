@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.watchdogs.watchdog_info import DRIVERS, MAX_LATENESS, IdentitySource
-from hacore.protocol.durations import Timing, guarded_round_s
+from hacore.core.protocol.durations import Timing, guarded_round_s
+from hacore.node.watchdogs.watchdog_info import DRIVERS, MAX_LATENESS, IdentitySource
 from tests.system.vm.guest import MODULES, TIMING
 from tests.system.vm.image import fetch_kernel, needs_qemu, write_initramfs
 from tests.system.vm.virtual_machine import VirtualMachine, new_disk, run_machine

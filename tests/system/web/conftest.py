@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.lab.sim.operators import Operator
-from hacore.lab.sim.simulator import Simulator
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
 
 

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES
 from tests.support.needs import needs
 from tests.system.web.serving import serve
 

@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.events.explanations import explain_event, explain_present
-from hacore.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
-from hacore.api.store_access import connect_store
-from hacore.explain.history_store import read_history
-from hacore.explain.timeline import Timeline
-from hacore.explain.why import Question
-from hacore.trace.reader import merge_traces, read_traces
-from hacore.web.playback import play_failover
+from hacore.admin.api.events.explanations import explain_event, explain_present
+from hacore.admin.api.events.index import RecentEvent, TraceIndex, TraceSummary, list_recorded_events
+from hacore.admin.api.store_access import connect_store
+from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.why import Question
+from hacore.admin.web.playback import play_failover
+from hacore.node.history.history_store import read_history
+from hacore.node.trace.reader import merge_traces, read_traces
 from tests.simulation.trace.test_explain import ask
 
 

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.api.members import create_cluster
-from hacore.api.node_queries import DeviceStatus
-from hacore.api.timing import preview_timing
-from hacore.config.store_backends import EtcdBackend
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
-from hacore.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
-from hacore.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.trace_writer import write_traces
-from hacore.protocol.durations import Timing
+from hacore.admin.api.members import create_cluster
+from hacore.admin.api.node_queries import DeviceStatus
+from hacore.admin.api.timing import preview_timing
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
+from hacore.core.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
+from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
+from hacore.core.protocol.durations import Timing
+from hacore.node.config.store_backends import EtcdBackend
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.trace_writer import write_traces
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
 

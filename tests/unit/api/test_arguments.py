@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
-from hacore.errors import ArgumentError
-from hacore.trace.reader import TraceError
+from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.core.errors import ArgumentError
+from hacore.node.trace.reader import TraceError
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from hacore import Cluster
-from hacore.documents.node_reports import PRESENCE_REPORT
-from hacore.documents.redaction import hide_document
-from hacore.documents.schema import ADMITTED
-from hacore.errors import RefusedError
+from hacore.core.documents.node_reports import PRESENCE_REPORT
+from hacore.core.documents.redaction import hide_document
+from hacore.core.documents.schema import ADMITTED
+from hacore.core.errors import RefusedError
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster
 
 SID = "unit:web"
@@ -35,7 +35,7 @@ def reports(populated_cluster: FakeCluster) -> Iterator[dict[str, str]]:
     for _ in range(5):
         run_round(cluster, {})
     with cluster.replace_sleep(lambda: run_round(cluster, answers)), pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hacore.api.edits.ADMISSION_TIMEOUT_S", 0.5)
+        patch.setattr("hacore.admin.api.edits.ADMISSION_TIMEOUT_S", 0.5)
         yield answers
 
 

@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from hacore import Cluster
-from hacore.api.control import follow
-from hacore.api.goals import Progress
-from hacore.documents.schema import Admitted, LrmStatus, Resource, Status
-from hacore.drivers.services.local_host import open_service
-from hacore.errors import RefusedError
-from hacore.operations.service import Service
+from hacore.admin.api.control import follow
+from hacore.admin.api.goals import Progress
+from hacore.core.documents.schema import Admitted, LrmStatus, Resource, Status
+from hacore.core.errors import RefusedError
+from hacore.core.operations.service import Service
+from hacore.services.local_host import open_service
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -42,7 +42,7 @@ def test_wait_pauses_in_proportion_to_its_work_although_the_store_changes(cluste
     with (
         Cluster.open(cluster.directory) as api,
         cluster.replace_sleep(lambda: cluster.put("counter", goal.call_count)),
-        patch("hacore.api.control.thread_time", itertools.count(step=0.25).__next__),
+        patch("hacore.admin.api.control.thread_time", itertools.count(step=0.25).__next__),
     ):
         follow(api, goal, 10.0)
     assert goal.call_count == 11
@@ -52,7 +52,7 @@ def test_node_does_not_compare_all_pairs_of_new_services(cluster: FakeCluster) -
     (cluster.directory / "hacore.toml").write_text('node = "node1"')
     with (
         Cluster.open(cluster.directory) as api,
-        patch("hacore.api.configuration.open_service", wraps=open_service) as opened,
+        patch("hacore.admin.api.configuration.open_service", wraps=open_service) as opened,
     ):
         api.apply(write_file(cluster, 20))
     assert opened.call_count == 2 * 20

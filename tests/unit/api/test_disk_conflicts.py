@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.errors import RefusedError
+from hacore.core.errors import RefusedError
 
 RBD = "<source protocol='rbd' name='pool/web'><host name='one'/><host name='two'/></source>"
 ISCSI = "<source protocol='iscsi' name='iqn.2026-01.org.example:web{}'><host name='{}'/></source>"

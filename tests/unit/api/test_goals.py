@@ -2,12 +2,12 @@
 
 import pytest
 
-from hacore.api.goals import Progress, move_progress, shutdown_progress, stop_progress
-from hacore.documents.schema import Resource, ServiceRecord
-from hacore.explain.cluster_view import ClusterView
-from hacore.manager.dry_run import with_documents
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import WHOLE, Health, Problem
+from hacore.admin.api.goals import Progress, move_progress, shutdown_progress, stop_progress
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.schema import Resource, ServiceRecord
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import WHOLE, Health, Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
 
 

@@ -10,12 +10,11 @@ from typing import Any
 import pytest
 
 from hacore import Cluster
-from hacore.api.control import Operation
-from hacore.api.goals import Progress
-from hacore.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, PRESENCE_REPORT
-from hacore.documents.schema import COMMANDS, RULES, lrm_key
-from hacore.drivers.services.local_host import StartedConfigs
-from hacore.errors import (
+from hacore.admin.api.control import Operation
+from hacore.admin.api.goals import Progress
+from hacore.core.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, PRESENCE_REPORT
+from hacore.core.documents.schema import COMMANDS, RULES, lrm_key
+from hacore.core.errors import (
     ArgumentError,
     InvalidInputError,
     NotFoundError,
@@ -24,7 +23,8 @@ from hacore.errors import (
     StoreError,
     WaitTimeoutError,
 )
-from hacore.protocol.locks import heartbeat_key
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.services.local_host import StartedConfigs
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
 
 WEB, NEW = "proc:web", "proc:new"

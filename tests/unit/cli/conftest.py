@@ -29,8 +29,8 @@ def populated_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def fast_master_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let two seconds pass per read of the status, so that the wait for a dead master ends soon."""
-    monkeypatch.setattr("hacore.api.status_reader.now_s", count(step=2.0).__next__)
-    monkeypatch.setattr("hacore.api.status_reader.POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr("hacore.admin.api.status_reader.now_s", count(step=2.0).__next__)
+    monkeypatch.setattr("hacore.admin.api.status_reader.POLL_INTERVAL_S", 0.0)
 
 
 @pytest.fixture

@@ -13,13 +13,13 @@ from unittest.mock import patch
 
 from click.testing import CliRunner, Result
 
-from hacore.cli import main
-from hacore.documents.node_reports import PRESENCE_REPORT
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
-from hacore.protocol.requests import JSON, Committed, Snapshot
+from hacore.admin.cli import main
+from hacore.core.documents.node_reports import PRESENCE_REPORT
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, LrmStatus, dump, lrm_key, status_of
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.core.protocol.requests import JSON, Committed, Snapshot
+from hacore.node.stores.sqlite import SqliteStore
 from tests.unit.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
@@ -162,7 +162,10 @@ class FakeCluster:
             act()
 
         with patch.multiple(
-            "hacore.api.control", time=SimpleNamespace(sleep=sleep), now_s=lambda: sum(slept_s), thread_time=lambda: 0.0
+            "hacore.admin.api.control",
+            time=SimpleNamespace(sleep=sleep),
+            now_s=lambda: sum(slept_s),
+            thread_time=lambda: 0.0,
         ):
             yield
 

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.api import machine_checks
-from hacore.api.status_reader import StatusReader
-from hacore.api.store_access import read_unchecked
-from hacore.api.watchdog_checks import WatchdogStatus
-from hacore.cli import main
-from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import RESOURCES, SETTINGS, STATUS
-from hacore.drivers.services.unit import unit_reader
+from hacore.admin.api import machine_checks
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.api.watchdog_checks import WatchdogStatus
+from hacore.admin.cli import main
+from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.services.unit import unit_reader
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report
 
@@ -76,7 +76,7 @@ class HealthyHost:
         self.watchdog = replace(self.watchdog, **changes)
 
     def set_write_latency(self, latency_s: float) -> None:
-        self.patch.setattr("hacore.api.doctor._measure_write_s", lambda *_: latency_s)
+        self.patch.setattr("hacore.admin.api.doctor._measure_write_s", lambda *_: latency_s)
 
 
 def findings_at(result: Result, level: str) -> set[str]:

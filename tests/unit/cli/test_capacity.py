@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api.goals import evacuation_progress
-from hacore.documents.node_reports import LOAD_REPORT
-from hacore.documents.schema import RULES
-from hacore.explain.cluster_view import ClusterView
+from hacore.admin.api.goals import evacuation_progress
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.node_reports import LOAD_REPORT
+from hacore.core.documents.schema import RULES
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"

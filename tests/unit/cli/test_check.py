@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES, export
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES, export
 
 EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
 

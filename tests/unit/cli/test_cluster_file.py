@@ -10,10 +10,10 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from hacore.documents.schema import RULES, resources_of, status_of
-from hacore.drivers.stores.sqlite import SqliteStore
+from hacore.core.documents.schema import RULES, resources_of, status_of
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
+from hacore.node.stores.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
 from tests.unit.cli.test_fencing import agents
 

@@ -9,8 +9,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import COMMANDS, HIDDEN, main
-from hacore.runtime.programs import import_without_gc
+from hacore.admin.cli import COMMANDS, HIDDEN, main
+from hacore.node.runtime.programs import import_without_gc
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -70,7 +70,7 @@ def test_listed_summary_is_that_of_the_command(name: str) -> None:
 
 def list_imports(*words: str) -> set[str]:
     """Return the modules that a new process has imported after this command, which must succeed."""
-    code = "import sys, hacore.cli; hacore.cli.main(standalone_mode=False); print(*sys.modules)"
+    code = "import sys, hacore.admin.cli; hacore.admin.cli.main(standalone_mode=False); print(*sys.modules)"
     output = subprocess.check_output([sys.executable, "-c", code, *words], cwd=ROOT, text=True)
     return set(output.splitlines()[-1].split())
 
@@ -79,13 +79,23 @@ def test_list_of_commands_imports_none_of_them() -> None:
     imported = list_imports("--help")
     assert not imported & {"msgspec", "sqlite3", "transitions"}
     own = {name for name in imported if name.startswith("hacore.")}
-    assert own == {"hacore.cli", "hacore.errors", "hacore.runtime", "hacore.runtime.programs"}
+    assert own - {"hacore.admin", "hacore.core", "hacore.node"} == {
+        "hacore.admin.cli",
+        "hacore.core.errors",
+        "hacore.node.runtime",
+        "hacore.node.runtime.programs",
+    }
 
 
 @pytest.mark.parametrize("command", ["status", "relocate proc:web node2", "node-maintenance enable node1"])
 def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: FakeCluster, command: str) -> None:
     imported = list_imports("-C", str(populated_cluster.directory), *command.split())
-    assert not imported & {"hacore.api.cluster", "hacore.api.configuration", "hacore.runtime.joining", "transitions"}
+    assert not imported & {
+        "hacore.admin.api.cluster",
+        "hacore.admin.api.configuration",
+        "hacore.node.runtime.joining",
+        "transitions",
+    }
 
 
 def test_garbage_is_collected_again_after_an_import() -> None:
@@ -104,7 +114,7 @@ def test_internal_errors_are_raised(cluster: FakeCluster, monkeypatch: pytest.Mo
     def broken(_: object) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr("hacore.api.status_reader.read_unchecked", broken)
+    monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", broken)
     assert isinstance(cluster.run("status").exception, ZeroDivisionError)
 
 
@@ -112,5 +122,5 @@ def test_system_errors_that_name_a_file_are_one_line(cluster: FakeCluster, monke
     def broken(_: object) -> None:
         raise PermissionError(13, "Permission denied", "/some/file")
 
-    monkeypatch.setattr("hacore.api.status_reader.read_unchecked", broken)
+    monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", broken)
     assert cluster.run_refused("status") == "/some/file: Permission denied"

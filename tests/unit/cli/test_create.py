@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.api.setup import has_joined
-from hacore.cli import main
-from hacore.config.directory import read_members, read_settings
-from hacore.config.machine import CONFIG_NAME
+from hacore.admin.api.setup import has_joined
+from hacore.admin.cli import main
 from hacore.linux.clock import time_of_day_s
+from hacore.node.config.directory import read_members, read_settings
+from hacore.node.config.machine import CONFIG_NAME
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -77,7 +77,7 @@ def test_unprotected_etcd_is_refused_unless_accepted(tmp_path: Path) -> None:
 def test_wrong_addresses_change_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: str, code: int, error: str
 ) -> None:
-    monkeypatch.setattr("hacore.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
+    monkeypatch.setattr("hacore.admin.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
     answer = run_hacore(tmp_path / "c", "create", "--witness", *(f"--node={node}" for node in nodes.split()))
     assert answer.exit_code == code
     assert re.search(error, answer.stderr)
@@ -93,7 +93,7 @@ def test_invitation_needs_the_authority_and_a_damaged_one_is_refused(tmp_path: P
 def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A local cluster in the current directory is used, but never in place of this machine's node."""
     system, runner = tmp_path / "etc", CliRunner(env={"HACORE_DIR": None})
-    monkeypatch.setattr("hacore.config.machine.SYSTEM_DIRECTORY", system)
+    monkeypatch.setattr("hacore.node.config.machine.SYSTEM_DIRECTORY", system)
     monkeypatch.chdir(tmp_path)
     assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
     run_hacore(tmp_path / "hacore-cluster", "create", "--node", "alpha")

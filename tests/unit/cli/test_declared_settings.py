@@ -5,10 +5,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from hacore.api.cluster_file import make_schema
-from hacore.documents.schema import SERVICE_SETTINGS, SettingField
-from hacore.lab.sim.scenario_format import Scenario, initial_documents
-from hacore.protocol.requests import JSON
+from hacore.admin.api.cluster_file import make_schema
+from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
+from hacore.core.protocol.requests import JSON
+from hacore_lab.sim.scenario_format import Scenario, initial_documents
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
 

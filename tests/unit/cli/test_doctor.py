@@ -9,24 +9,24 @@ from typing import NoReturn
 
 import pytest
 
-from hacore.api import doctor, machine_checks, store_checks
-from hacore.api.node_queries import PeerStatus
-from hacore.api.status_reader import StatusReader
-from hacore.config.credentials import CertificateAuthority
-from hacore.config.machine import CONFIG_NAME
-from hacore.config.store_backends import CorosyncError, CorosyncTimeouts, SqliteBackend
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
-from hacore.drivers.services.registry import SERVICE_TYPES
-from hacore.drivers.stores import StoreError, etcd
-from hacore.drivers.stores.etcd_admin import EtcdMemberSpace, SpaceReport
-from hacore.drivers.stores.pmxcfs import PmxcfsStore
-from hacore.drivers.stores.pmxcfs_worker import ProcessGroup
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.evidence.observations import EtcdHealth
-from hacore.explain.findings import FindingCode
-from hacore.manager.node_lifecycle import Registration
-from hacore.operations.service import Service
-from hacore.protocol.requests import Snapshot, Unavailable
+from hacore.admin.api import doctor, machine_checks, store_checks
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.explain.findings import FindingCode
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.manager.node_lifecycle import Registration
+from hacore.core.operations.service import Service
+from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.node.config.credentials import CertificateAuthority
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.config.store_backends import CorosyncError, CorosyncTimeouts, SqliteBackend
+from hacore.node.stores import StoreError, etcd
+from hacore.node.stores.etcd_admin import EtcdMemberSpace, SpaceReport
+from hacore.node.stores.pmxcfs import PmxcfsStore
+from hacore.node.stores.pmxcfs_worker import ProcessGroup
+from hacore.node.stores.sqlite import SqliteStore
+from hacore.services.registry import SERVICE_TYPES
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.healthy_host import HealthyHost, findings_at

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from hacore.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
-from hacore.protocol.requests import JSON
+from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 RULE = {"type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "negative"}

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.api.store_access import MAX_ATTEMPTS, read, update
-from hacore.cli import main
-from hacore.drivers.stores import StoreError
-from hacore.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.admin.api.store_access import MAX_ATTEMPTS, read, update
+from hacore.admin.cli import main
+from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.node.stores import StoreError
 from tests.support.other_user import needs_root
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
@@ -121,7 +121,7 @@ def test_directory_without_permission(cluster: FakeCluster) -> None:
 
 
 def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.config.directory.OPERATOR_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("hacore.node.config.directory.OPERATOR_TIMEOUT_S", 0.05)
     before = populated_cluster.snapshot()
     with closing(sqlite3.connect(populated_cluster.directory / "store.db", isolation_level=None)) as db:
         db.execute("BEGIN IMMEDIATE")

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.node_reports import DRILL_REPORT, drill_request_key
-from hacore.documents.schema import STATIC_STATS, lrm_key, status_of
+from hacore.core.documents.node_reports import DRILL_REPORT, drill_request_key
+from hacore.core.documents.schema import STATIC_STATS, lrm_key, status_of
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"
@@ -78,7 +78,7 @@ def drill_with_dependents(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch,
             report = {records["proc:proxy"].request_id: {"": {"state": health}}}
             cluster.put(key, {**cluster.value(key), "health": report})
 
-    monkeypatch.setattr("hacore.api.drill._ask_nodes", lambda *_: {node: {} for node in NODES})
+    monkeypatch.setattr("hacore.admin.api.drill._ask_nodes", lambda *_: {node: {} for node in NODES})
     others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
     cluster.put(RESOURCES, {WEB: resource("node1"), **others})
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):

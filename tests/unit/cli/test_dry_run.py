@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import RULES
+from hacore.core.documents.schema import RULES
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, SETTINGS, FakeCluster, resource
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.api.cluster_file import merge_tables
-from hacore.cli import main
-from hacore.protocol.requests import JSON
+from hacore.admin.api.cluster_file import merge_tables
+from hacore.admin.cli import main
+from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster
 
 WEB, DB, SECRET = "proc:web", "proc:db", "s3cret"

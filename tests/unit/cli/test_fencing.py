@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import SETTINGS, STATUS
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.protocol.locks import agent_lock_key, heartbeat_key
+from hacore.core.documents.schema import SETTINGS, STATUS
+from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
+from hacore.node.stores.sqlite import SqliteStore
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -132,7 +132,7 @@ def test_usage_errors(cluster: FakeCluster) -> None:
 
 
 def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.node_queries.HEARTBEAT_POLL_S", 0.01)
+    monkeypatch.setattr("hacore.admin.api.node_queries.HEARTBEAT_POLL_S", 0.01)
     cluster.put(SETTINGS, {"timing": {"round_s": 0.02, "call_timeout_s": 0.01}})  # the wait for a heartbeat is short
     for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
         write_fence_agent(agents / f"fence_{name}", script)
@@ -169,7 +169,7 @@ def test_agents_are_listed_with_the_reason_for_a_refusal(
     cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the agents of this machine, which tests/system/drivers/test_fence_agents.py lists."""
-    monkeypatch.setattr("hacore.drivers.fence_agents.AGENT_PATH", str(agents))
+    monkeypatch.setattr("hacore.node.fence_agents.AGENT_PATH", str(agents))
     monkeypatch.setenv("PATH", os.defpath)
     write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
     listed = {entry["agent"]: entry for entry in cluster.run_json("fencing", "agents")}

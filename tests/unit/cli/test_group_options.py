@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.protocol.locks import heartbeat_key
+from hacore.core.protocol.locks import heartbeat_key
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 

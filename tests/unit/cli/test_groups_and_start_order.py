@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import RESOURCES, RULES, STATUS, lrm_key
-from hacore.explain.cluster_view import ClusterView
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.schema import RESOURCES, RULES, STATUS, lrm_key
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ADD = ("add", "group:shop", "--node", "node1", "--wait", "0")

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main
-from hacore.config.machine import CONFIG_NAME, load_config
-from hacore.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
-from hacore.config.template import format_config, write_config
-from hacore.errors import HacoreError
+from hacore.admin.cli import main
+from hacore.core.errors import HacoreError
+from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
+from hacore.node.config.template import format_config, write_config
 
 
 def run_hacore(directory: Path, *words: str) -> Result:

@@ -6,10 +6,10 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from hacore.api.cluster_file import make_schema
-from hacore.documents.node_reports import CONTAINMENT_REPORT
-from hacore.documents.schema import resources_of, settings_of
-from hacore.evidence.reset_forecast import forecast_reset
+from hacore.admin.api.cluster_file import make_schema
+from hacore.core.documents.node_reports import CONTAINMENT_REPORT
+from hacore.core.documents.schema import resources_of, settings_of
+from hacore.core.evidence.reset_forecast import forecast_reset
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 from tests.unit.cli.healthy_host import HealthyHost
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS
-from hacore.protocol.locks import Lock, agent_lock_key
+from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
+from hacore.core.protocol.locks import Lock, agent_lock_key
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
 
 

@@ -12,14 +12,14 @@ import pytest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.api.status_reader import ClusterMonitor
-from hacore.config.machine import CONFIG_NAME
-from hacore.config.store_backends import SqliteBackend
-from hacore.documents.schema import STATUS
-from hacore.drivers.stores import Store, StoreError
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.web import metrics_server
-from hacore.web.metrics_server import MAX_CONNECTIONS, MetricsServer
+from hacore.admin.api.status_reader import ClusterMonitor
+from hacore.admin.web import metrics_server
+from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
+from hacore.core.documents.schema import STATUS
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.config.store_backends import SqliteBackend
+from hacore.node.stores import Store, StoreError
 from tests.unit.cli.fake_cluster import FakeCluster, make_report
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z]+="(?:[^"\\\n]|\\.)*",?)*)\})? ([0-9.e+-]+)\Z')

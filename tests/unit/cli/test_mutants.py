@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
+from hacore.admin.cli import main
 from model_check.mutants import required
 from model_check.mutants.required import RequiredKill
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hacore.documents.node_reports import CHECKS_REPORT
-from hacore.documents.schema import RULES
+from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.schema import RULES
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
 
 FAILURE = "the check gateway fails on node2: exit code 1"

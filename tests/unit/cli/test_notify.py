@@ -13,8 +13,8 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
 from click.testing import CliRunner, Result
 
-from hacore.api.notifications import URLS_FILE
-from hacore.cli import main
+from hacore.admin.api.notifications import URLS_FILE
+from hacore.admin.cli import main
 from tests.support.etcd.member import free_port
 
 EVENTS = [

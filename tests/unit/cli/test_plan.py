@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.documents.schema import RESOURCES, RULES, STATUS
+from hacore.core.documents.schema import RESOURCES, RULES, STATUS
 from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 

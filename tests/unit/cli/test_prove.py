@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main
-from hacore.protocol.catalog import TABLES
+from hacore.admin.cli import main
+from hacore.core.protocol.catalog import TABLES
 from model_check.checks import unmodelled_rows
 from model_check.language.model import BOOL, TRUE, Context, Count, Domain, Field, Model, every, some
 from model_check.models.properties import SAFETY_PROPERTIES

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.explain.event_types import EVENTS
-from hacore.lab.sim.faults.fault_injection import FaultRun
-from hacore.protocol.requests import JSON, EmitEvent
+from hacore.core.protocol.requests import JSON, EmitEvent
+from hacore.node.history.event_types import EVENTS
+from hacore_lab.sim.faults.fault_injection import FaultRun
 from tools.pages.reference import reference_pages
 
 ROOT = Path(__file__).parents[3]
@@ -27,7 +27,7 @@ def test_every_event_in_the_source_is_documented() -> None:
 
 def _event_names() -> Iterator[str]:
     """Yield the names in calls that emit an event, where they are literals."""
-    for package in ("daemons", "manager", "runtime"):
+    for package in ("core/daemons", "core/manager", "node/runtime"):
         for path in (ROOT / "hacore" / package).rglob("*.py"):
             for node in ast.walk(ast.parse(path.read_text())):
                 if isinstance(node, ast.Call) and ast.unparse(node.func).endswith(("EmitEvent", ".add_event")):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hacore.documents.node_reports import REPLICAS_REPORT, record_key
-from hacore.protocol.requests import JSON
+from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
+from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report
 
 SID, NAME = "mirror:db", "mirror:r0"

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from hacore.documents.schema import RESOURCES, RULES
+from hacore.core.documents.schema import RESOURCES, RULES
 from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import RULES
-from hacore.drivers.services.local_host import StartedConfigs
+from hacore.core.documents.schema import RULES
+from hacore.services.local_host import StartedConfigs
 from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
 
 ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")

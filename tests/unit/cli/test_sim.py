@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.cli import main, sim_commands
-from hacore.lab.sim import scenario_runner
-from hacore.lab.sim.faults import targeted_faults
-from hacore.lab.sim.faults.fault_injection import FaultInjector
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.properties import SINGLE_OWNER
+from hacore.admin.cli import main, sim_commands
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import SINGLE_OWNER
+from hacore_lab.sim import scenario_runner
+from hacore_lab.sim.faults import targeted_faults
+from hacore_lab.sim.faults.fault_injection import FaultInjector
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
 
@@ -221,8 +221,8 @@ def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) ->
 
 
 CHANGED_TABLE_SOURCE = """
-from hacore.protocol.tables.lrm_table import LRM
-from hacore.protocol.table import ALWAYS
+from hacore.core.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.table import ALWAYS
 
 lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confirmed", guard=ALWAYS),)})
 """

@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-from hacore.api import status_reader
-from hacore.api.cluster import Cluster
-from hacore.api.node_queries import PeerStatus
-from hacore.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.evidence.observations import EtcdHealth, EtcdMemberHealth
-from hacore.explain.conditions import format_age
+from hacore.admin.api import status_reader
+from hacore.admin.api.cluster import Cluster
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.explain.conditions import format_age
+from hacore.core.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
+from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.requests import Problem, Unavailable
 from hacore.linux.clock import time_of_day_s
-from hacore.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.protocol.requests import Problem, Unavailable
+from hacore.node.stores.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
 
 RECORDS: dict[str, dict[str, Any]] = {
@@ -62,7 +62,7 @@ def busy_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.fixture
 def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
     """The same, with an active master."""
-    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     with busy_cluster.renew_manager_lock():
         yield busy_cluster
 
@@ -286,7 +286,7 @@ def test_active_master(active_cluster: FakeCluster) -> None:
 
 @pytest.mark.usefixtures("fast_master_watch")
 def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     assert not busy_cluster.run_json("status")["master"]["active"]
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
@@ -341,7 +341,7 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
 @pytest.mark.usefixtures("fast_master_watch")
 def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     machines = {"node1": {"power": "on"}, "node2": {"power": "off"}, "node3": {"power": "off"}}
-    monkeypatch.setattr("hacore.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": machines})
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
     assert ("local_cluster_stopped", "") not in read_warnings(busy_cluster)
@@ -451,8 +451,8 @@ def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object]
 
 
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.api.control.time_of_day_s", lambda: 1000.0)
-    monkeypatch.setattr("hacore.cli.status_commands.time_of_day_s", lambda: 1300.0)
+    monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", lambda: 1000.0)
+    monkeypatch.setattr("hacore.admin.cli.status_commands.time_of_day_s", lambda: 1300.0)
     cluster.run_ok("fencing", "off", "node2", "--yes")
     cluster.run_round({}, frozenset({"node1"}))
     assert "fencing would change nothing  5 min ago" in cluster.run_ok("status")
@@ -469,7 +469,9 @@ def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeC
 def test_services_are_unknown_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other nodes may reach the store, and then need no extension of their leases."""
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
-    monkeypatch.setattr("hacore.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, ["10.0.0.2"], [])})
+    monkeypatch.setattr(
+        "hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, ["10.0.0.2"], [])}
+    )
     warning, node = (" ".join(line.split()) for line in cluster.run("status").stdout.splitlines())
     assert warning.startswith("warning the store does not answer this machine, so the states of services are unknown")
     assert node == "node node2 reachable no extension of its lease seen; its services may be running"

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from hacore.protocol.catalog import TABLES, export, guard_to_dict
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Table
+from hacore.core.protocol.catalog import TABLES, export, guard_to_dict
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Table
 from model_check.report.symbol_lookup import find_places
 from tests.unit.cli.fake_cluster import FakeCluster
 

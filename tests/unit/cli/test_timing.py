@@ -2,9 +2,9 @@
 
 import pytest
 
-from hacore.cli.output import field_docs
-from hacore.config.directory import TIMING_NAMES
-from hacore.protocol.durations import Timing
+from hacore.admin.cli.output import field_docs
+from hacore.core.protocol.durations import Timing
+from hacore.node.config.directory import TIMING_NAMES
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
 

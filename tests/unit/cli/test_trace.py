@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hacore.cli import main
-from hacore.lab.sim.simulator import Simulator
-from hacore.lab.sim.trace_writer import write_traces
+from hacore.admin.cli import main
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.trace_writer import write_traces
 
 
 def test_missing_and_failing_tlc_have_their_own_exit_codes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

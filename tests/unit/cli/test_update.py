@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.config.machine import CONFIG_NAME
-from hacore.documents.schema import UPDATE
+from hacore.core.documents.schema import UPDATE
+from hacore.node.config.machine import CONFIG_NAME
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

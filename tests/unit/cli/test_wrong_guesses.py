@@ -6,8 +6,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hacore.cli import COMMANDS, main
-from hacore.cli.suggestions import EQUIVALENTS, FOREIGN_OPTIONS, FOREIGN_SETTINGS
+from hacore.admin.cli import COMMANDS, main
+from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_OPTIONS, FOREIGN_SETTINGS
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]

@@ -9,17 +9,25 @@ from typing import Any
 
 import pytest
 
-from hacore.config.directory import create, timing_of
-from hacore.config.machine import CONFIG_NAME, Config, ConfigError, WatchdogDevice, load_config, open_store, state_path
-from hacore.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import Settings
-from hacore.drivers.stores import StoreError
-from hacore.drivers.watchdogs import watchdog_info
-from hacore.drivers.watchdogs.watchdog_info import SOFTDOG_IDENTITY
-from hacore.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
-from hacore.reports.collectors import SoftdogCollector
-from hacore.runtime.joining import provide_watchdog
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import Settings
+from hacore.core.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
+from hacore.node.config.directory import create, timing_of
+from hacore.node.config.machine import (
+    CONFIG_NAME,
+    Config,
+    ConfigError,
+    WatchdogDevice,
+    load_config,
+    open_store,
+    state_path,
+)
+from hacore.node.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
+from hacore.node.reports.collectors import SoftdogCollector
+from hacore.node.runtime.joining import provide_watchdog
+from hacore.node.stores import StoreError
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_info import SOFTDOG_IDENTITY
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from hacore.protocol.requests import Request, RequestGenerator, RowFired
+from hacore.core.protocol.requests import Request, RequestGenerator, RowFired
 
 A = TypeVar("A")
 

@@ -11,8 +11,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, run_state_machine_as_test
 
-from hacore.lab.sim.cluster_state import MemoryStore
-from hacore.protocol.requests import (
+from hacore.core.protocol.requests import (
     JSON,
     Clock,
     Committed,
@@ -29,6 +28,7 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.daemons.drive import drive
 
 A = TypeVar("A")

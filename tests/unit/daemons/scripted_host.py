@@ -2,14 +2,14 @@
 
 from typing import Any, Generic, TypeVar
 
-from hacore.daemons.base import Daemon
-from hacore.documents.schema import dump
-from hacore.lab.sim.cluster_state import MemoryStore
-from hacore.protocol import requests
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import Lock
-from hacore.protocol.requests import Accepted, Request, RequestGenerator
-from hacore.protocol.table import Action, Fact
+from hacore.core.daemons.base import Daemon
+from hacore.core.documents.schema import dump
+from hacore.core.protocol import requests
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock
+from hacore.core.protocol.requests import Accepted, Request, RequestGenerator
+from hacore.core.protocol.table import Action, Fact
+from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.daemons.drive import drive
 
 A = TypeVar("A")

@@ -7,12 +7,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.assignments import NodeDuties, needs_monitoring
-from hacore.documents.rules import StartOrder
-from hacore.documents.schema import UNREADABLE, Admitted, Disarm, LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.requests import PACKAGE_UPGRADE, Busy, Health, Job
-from hacore.protocol.tables.lrm_table import INACTIVE_STATES
-from hacore.protocol.tables.service_table import SERVICE
+from hacore.core.daemons.assignments import NodeDuties, needs_monitoring
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import (
+    UNREADABLE,
+    Admitted,
+    Disarm,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+)
+from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Health, Job
+from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.core.protocol.tables.service_table import SERVICE
 
 STATES = [state.name for state in SERVICE.states]
 STATES_WITHOUT_JOB = {"recovery", "fence", "freeze", "request_start"}

@@ -4,15 +4,15 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.daemons.base import Daemon, performs, store_checks
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.daemons.worker import Worker
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import heartbeat_key
-from hacore.protocol.requests import (
+from hacore.core.daemons.base import Daemon, performs, store_checks
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.daemons.worker import Worker
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import (
     Clock,
     Committed,
     Conflict,
@@ -26,8 +26,8 @@ from hacore.protocol.requests import (
     Unavailable,
     WallClock,
 )
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
-from hacore.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from tests.unit.daemons.drive import drive, fired_rows
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")

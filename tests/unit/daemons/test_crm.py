@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.daemons.crm import EXPIRY_DELAY_S, POWER_OFF_TIMEOUT_S, Crm
-from hacore.documents.node_reports import CHECKS_REPORT
-from hacore.documents.rules import CheckOfNode, NodeCheck
-from hacore.documents.schema import (
+from hacore.core.daemons.crm import EXPIRY_DELAY_S, POWER_OFF_TIMEOUT_S, Crm
+from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import (
     COMMANDS,
     MEMBERS,
     PAIR_KEY,
@@ -24,14 +24,14 @@ from hacore.documents.schema import (
     Settings,
     Status,
 )
-from hacore.documents.service_facts import collect_facts
-from hacore.manager.round import Decision
-from hacore.manager.round_state import Event, NodeObservations
-from hacore.protocol import requests
-from hacore.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
-from hacore.protocol.requests import LeaseMessage, PowerOff, PowerOutcome, Read, Transact
-from hacore.protocol.tables import GRANTED, HEARTBEAT, QUORATE
-from hacore.protocol.tables import crm_table as table
+from hacore.core.documents.service_facts import collect_facts
+from hacore.core.manager.round import Decision
+from hacore.core.manager.round_state import Event, NodeObservations
+from hacore.core.protocol import requests
+from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
+from hacore.core.protocol.requests import LeaseMessage, PowerOff, PowerOutcome, Read, Transact
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
+from hacore.core.protocol.tables import crm_table as table
 from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
 LOCK, WEB = "lock/agent/n2", "proc:web"

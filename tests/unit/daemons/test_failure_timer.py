@@ -1,8 +1,8 @@
 """Services return to a node when it has been online for long enough since its last failure."""
 
-from hacore.daemons.crm import FailureTimer
-from hacore.documents.schema import NodeFailure
-from hacore.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing
+from hacore.core.daemons.crm import FailureTimer
+from hacore.core.documents.schema import NodeFailure
+from hacore.core.protocol.durations import MAX_FAILBACK_DOUBLINGS, Timing
 
 FENCED = NodeFailure("n1")
 

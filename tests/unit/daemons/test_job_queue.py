@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.job_queue import JobQueue
-from hacore.daemons.second_copies import PresenceChecks
-from hacore.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem, Purpose
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.second_copies import PresenceChecks
+from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem, Purpose
 
 MONITOR_S = 5.0
 MAX_WORKERS = Settings().max_workers

@@ -2,11 +2,11 @@
 
 import pytest
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
-from hacore.documents.schema import MEMBERS, PAIR_KEY, STATUS, Status
-from hacore.protocol.locks import DEPARTED, Lock, heartbeat_key
-from hacore.protocol.requests import (
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, STATUS, Status
+from hacore.core.protocol.locks import DEPARTED, Lock, heartbeat_key
+from hacore.core.protocol.requests import (
     ABSENT,
     NO_ANSWER,
     NO_DEADLINE,

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons.assignments import MAX_PROBES
-from hacore.daemons.lrm import Lrm
-from hacore.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
-from hacore.documents.rules import CheckOfNode, NodeCheck
-from hacore.documents.schema import (
+from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import (
     ADMITTED,
     MEMBERS,
     RESOURCES,
@@ -25,10 +25,10 @@ from hacore.documents.schema import (
     Settings,
     Status,
 )
-from hacore.manager.node_lifecycle import machine_key
-from hacore.protocol import requests
-from hacore.protocol.locks import FENCING_OWNER, Lock
-from hacore.protocol.requests import (
+from hacore.core.manager.node_lifecycle import machine_key
+from hacore.core.protocol import requests
+from hacore.core.protocol.locks import FENCING_OWNER, Lock
+from hacore.core.protocol.requests import (
     NO_ANSWER,
     PACKAGE_UPGRADE,
     Busy,
@@ -40,9 +40,9 @@ from hacore.protocol.requests import (
     Spawn,
     Transact,
 )
-from hacore.protocol.table import Fact
-from hacore.protocol.tables import GRANTED, HEARTBEAT, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED
-from hacore.protocol.tables import lrm_table as table
+from hacore.core.protocol.table import Fact
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED
+from hacore.core.protocol.tables import lrm_table as table
 from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
 LOCK, OWN_STATUS, WEB = "lock/agent/n1", "lrm/n1", "proc:web"

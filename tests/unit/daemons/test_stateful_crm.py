@@ -10,13 +10,13 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from hacore.daemons.crm import Crm
-from hacore.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, Resource, ServiceRecord, Status, dump
-from hacore.documents.service_facts import collect_facts
-from hacore.drivers.services import describe_service
-from hacore.protocol import requests
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import JSON, LeaseMessage, PowerOutcome
+from hacore.core.daemons.crm import Crm
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, Resource, ServiceRecord, Status, dump
+from hacore.core.documents.service_facts import collect_facts
+from hacore.core.protocol import requests
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import JSON, LeaseMessage, PowerOutcome
+from hacore.services import describe_service
 from tests.unit.daemons.faulty_host import (
     ROUNDING_S,
     Fault,

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from hacore.daemons.lrm import Lrm
-from hacore.documents.schema import MEMBERS, RESOURCES, STATUS, Resource, ServiceRecord, Status, dump
-from hacore.protocol import requests
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import JSON, NO_ANSWER, NO_DEADLINE, Accepted, LeaseMessage, Outcome, Refused
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS, Resource, ServiceRecord, Status, dump
+from hacore.core.protocol import requests
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import JSON, NO_ANSWER, NO_DEADLINE, Accepted, LeaseMessage, Outcome, Refused
 from tests.unit.daemons.faulty_host import (
     ROUNDING_S,
     Fault,

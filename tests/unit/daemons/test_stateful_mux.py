@@ -10,10 +10,10 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.protocol import requests
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Accepted, Message
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.protocol import requests
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Accepted, Message
 from tests.unit.daemons.faulty_host import Fault, FaultyHost, ProcessEndedError, fault_lists, run_random_histories
 
 MIN_WAIT_S = 0.125

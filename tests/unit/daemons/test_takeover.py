@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from hacore.daemons.takeover import (
+from hacore.core.daemons.takeover import (
     TURN_S,
     ObservePair,
     PairObservation,
@@ -17,8 +17,8 @@ from hacore.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
-from hacore.documents.node_reports import record_key
-from hacore.documents.schema import (
+from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.schema import (
     COMMANDS,
     MEMBERS,
     SETTINGS,
@@ -30,7 +30,7 @@ from hacore.documents.schema import (
     Status,
     commands_of,
 )
-from hacore.protocol.locks import (
+from hacore.core.protocol.locks import (
     DEPARTED,
     Lock,
     agent_lock_key,
@@ -38,8 +38,8 @@ from hacore.protocol.locks import (
     heartbeat_key,
     is_switched_off,
 )
-from hacore.protocol.table import Action
-from hacore.protocol.tables import takeover_table as table
+from hacore.core.protocol.table import Action
+from hacore.core.protocol.tables import takeover_table as table
 from tests.unit.daemons.scripted_host import TIMING, ScriptedHost
 
 DEVICES = [[FenceDevice("fence_ipmilan")]]

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hacore.daemons.watchdog_mux import WatchdogMux
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import (
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import (
     NO_DEADLINE,
     Accepted,
     Clock,
@@ -26,7 +26,7 @@ from hacore.protocol.requests import (
     SaveDeadlines,
     ShortenTimeout,
 )
-from hacore.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
+from hacore.core.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
 from tests.unit.daemons.drive import drive, fired_rows
 
 TIMING = Timing()

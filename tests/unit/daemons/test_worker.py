@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.worker import Worker
-from hacore.protocol.requests import (
+from hacore.core.daemons.worker import Worker
+from hacore.core.protocol.requests import (
     PACKAGE_UPGRADE,
     AbortOperation,
     Busy,
@@ -26,7 +26,7 @@ from hacore.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.protocol.tables.worker_table import WORKER
+from hacore.core.protocol.tables.worker_table import WORKER
 from tests.unit.daemons.drive import drive, fired_rows
 
 CONFIG = {"command": ["sleep", "9"]}

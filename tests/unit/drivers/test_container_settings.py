@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.drivers.services import Config, ServiceError, list_exclusive_uses, validate
+from hacore.services import Config, ServiceError, list_exclusive_uses, validate
 
 
 @pytest.mark.parametrize(

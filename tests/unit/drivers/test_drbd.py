@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services import ServiceError, StartRefusedError, check_definition, drbd, validate
-from hacore.drivers.services.drbd import DrbdDriver
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError, StartRefusedError, check_definition, drbd, validate
+from hacore.services.drbd import DrbdDriver
+from hacore_lab.testing import ServiceCalls
 from tests.support.inventories import InventoryComparison
 
 SID = "drbd:shop"

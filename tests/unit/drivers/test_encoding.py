@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.stores.encoding import MAX_DEPTH, DocumentDecoder, UnstorableValueError, encode_value
+from hacore.node.stores.encoding import MAX_DEPTH, DocumentDecoder, UnstorableValueError, encode_value
 
 
 def nested(depth: int) -> Any:

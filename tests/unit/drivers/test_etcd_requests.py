@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.stores import StoreError, etcd, etcd_gateway
-from hacore.drivers.stores.etcd import MAX_BASIS_AGE_S, EtcdStore, find_version_risk
-from hacore.drivers.stores.etcd_connection import EtcdEndpoint, NoAnswerError
-from hacore.protocol.durations import CallTimeout, Timing
-from hacore.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.durations import CallTimeout, Timing
+from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.node.stores import StoreError, etcd, etcd_gateway
+from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore, find_version_risk
+from hacore.node.stores.etcd_connection import EtcdEndpoint, NoAnswerError
 
 MEMBERS = ("http://192.0.2.1", "http://192.0.2.2")
 LOST = OSError("connection reset")

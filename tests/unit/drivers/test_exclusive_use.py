@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.drivers.services import Config, describe_service, list_exclusive_uses
+from hacore.services import Config, describe_service, list_exclusive_uses
 
 
 def have_conflict(first: str, second: str) -> bool:

@@ -12,22 +12,22 @@ from typing import TypeAlias
 
 import pytest
 
-from hacore.api.machine_checks import check_service_types
-from hacore.config.directory import create, read_members
-from hacore.config.machine import CONFIG_NAME, ConfigError, load_config
-from hacore.config.store_backends import STORE_ENGINES
-from hacore.documents.schema import ADMITTED, RESOURCES, STATUS
-from hacore.drivers.plugins import Plugins
-from hacore.drivers.services import DriverUnavailableError, describe_service, find_driver, validate
-from hacore.drivers.services.registry import SERVICE_TYPES
+from hacore.admin.api.machine_checks import check_service_types
+from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
+from hacore.core.operations.service import find_survivor
+from hacore.core.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
 from hacore.linux.clock import now_s
-from hacore.operations.service import find_survivor
-from hacore.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
-from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.service_searches import CopyFinder, ServiceFinder
-from hacore.runtime.workers import Workers
-from hacore.testing.driver_contract import DriverCall, DriverContract, ExampleService
-from hacore.trace.recorder import Trace
+from hacore.node.config.directory import create, read_members
+from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config
+from hacore.node.config.store_backends import STORE_ENGINES
+from hacore.node.runtime.service_killer import ServiceKiller
+from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
+from hacore.plugins import Plugins
+from hacore.services import DriverUnavailableError, describe_service, find_driver, validate
+from hacore.services.registry import SERVICE_TYPES
+from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
@@ -36,15 +36,15 @@ __all__ = ["cluster"]
 
 HOWTO = Path(__file__).parents[3] / "docs/howto/service-type.md"
 DISK = """
-from hacore.drivers.services.proc import ProcessDriver
+from hacore.services.proc import ProcessDriver
 class Plugin(ProcessDriver):
     usage, is_identified_by_config = ("disk:NAME   a disk",), True
     validate = staticmethod(lambda sid, config: None)
     list_exclusive_uses = staticmethod(lambda sid, config: [config["device"]])
 """
 INCOMPLETE = """
-from hacore.drivers.services import ServiceDriver
-from hacore.drivers.services.proc import ProcessDriver
+from hacore.services import ServiceDriver
+from hacore.services.proc import ProcessDriver
 others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
 del others["observe_software"]
 Plugin = type("Plugin", (ServiceDriver,), others)
@@ -52,10 +52,10 @@ Plugin = type("Plugin", (ServiceDriver,), others)
 UNINSTALLED = """
 import sys
 from contextlib import suppress
-from hacore.runtime.programs import run_program
+from hacore.node.runtime.programs import run_program
 with suppress(SystemExit):  # it ends after its imports: there is no cluster
     run_program(["-C", "absent", *sys.argv[1:]])
-from hacore.drivers.services import find_driver
+from hacore.services import find_driver
 sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """
 
@@ -87,10 +87,10 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 
 
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
-    script = "import sys, hacore.runtime.crm_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
+    script = "import sys, hacore.node.runtime.crm_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
     types = {entry.module for entry in entry_points(group="hacore.services")}
-    assert types & set(loaded.split()) == {"hacore.drivers.services.proc"}
+    assert types & set(loaded.split()) == {"hacore.services.proc"}
     assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
 
 

@@ -7,11 +7,11 @@ import pytest
 import hacore
 
 STARTED_BY_RELEASED_DAEMONS = (
-    "drivers/services/execution/launch.py",
-    "drivers/stores/pmxcfs_worker.py",
+    "services/execution/launch.py",
+    "node/stores/pmxcfs_worker.py",
     "linux/cgroup_exec.py",
-    "trace/incident_files.py",
-    "trace/trace_file.py",
+    "node/trace/incident_files.py",
+    "node/trace/trace_file.py",
 )
 """The programs that daemons of version 0.1.0 start by their paths or module names."""
 

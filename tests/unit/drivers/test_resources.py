@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.services import ServiceError, create_driver, validate
-from hacore.drivers.services.proc import START_STOP_BYTE, ProcessDriver
-from hacore.drivers.services.service_processes import LAUNCH_BYTE
 from hacore.linux import file_locks
-from hacore.testing import ServiceCalls
+from hacore.services import ServiceError, create_driver, validate
+from hacore.services.proc import START_STOP_BYTE, ProcessDriver
+from hacore.services.service_processes import LAUNCH_BYTE
+from hacore_lab.testing import ServiceCalls
 
 SID = "proc:web"
 

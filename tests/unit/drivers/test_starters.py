@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.drivers.services.starters import check_commands
-from hacore.operations.driver import Starters, StartRefusedError
-from hacore.testing import ServiceCalls
+from hacore.core.operations.driver import Starters, StartRefusedError
+from hacore.services.starters import check_commands
+from hacore_lab.testing import ServiceCalls
 
 
 @pytest.mark.parametrize(

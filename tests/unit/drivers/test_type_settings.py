@@ -5,8 +5,8 @@ from typing import Annotated
 import pytest
 from msgspec import Meta
 
-from hacore.drivers.services import Config, ServiceError, TypeSettings, list_exclusive_uses, validate
-from hacore.drivers.services.settings import Seconds
+from hacore.services import Config, ServiceError, TypeSettings, list_exclusive_uses, validate
+from hacore.services.settings import Seconds
 
 
 class ExampleSettings(TypeSettings, frozen=True):

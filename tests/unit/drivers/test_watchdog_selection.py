@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from hacore.drivers.watchdogs.watchdog_device import choose_default, distrust_reason, open_trusted
-from hacore.drivers.watchdogs.watchdog_info import LOG_PATH, describe, find_watchdogs, read_reset_tests
+from hacore.node.watchdogs.watchdog_device import choose_default, distrust_reason, open_trusted
+from hacore.node.watchdogs.watchdog_info import LOG_PATH, describe, find_watchdogs, read_reset_tests
 from tests.support.machine_files import sysfs_files, write_machine_files
 
 ITCO, I6300ESB, SOFTDOG = "iTCO_wdt", "i6300ESB timer", "Software Watchdog"

@@ -2,7 +2,7 @@
 
 from itertools import product
 
-from hacore.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 
 
 def test_device_that_was_off_counts_only_as_a_bmc_that_was_recently_on() -> None:

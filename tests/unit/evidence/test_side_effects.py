@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.evidence.side_effects import (
+from hacore.core.evidence.side_effects import (
     Record,
     Scene,
     SideEffect,

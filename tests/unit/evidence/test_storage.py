@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.evidence.storage import Barriers, find_pending_writes
+from hacore.core.evidence.storage import Barriers, find_pending_writes
 
 PASSED = Barriers(
     disks=["/dev/sdb"], is_ring_ending=False, can_see_rings=True, silent_storage=[], writing_disks=[], unsent_to=[]

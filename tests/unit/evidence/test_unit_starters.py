@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.evidence.units import StarterAdvice, StartLinks, find_starters, list_relevant
+from hacore.core.evidence.units import StarterAdvice, StartLinks, find_starters, list_relevant
 
 BOOT = ("multi-user.target",)
 ENABLED = StartLinks(started_by=BOOT, enabled_for=BOOT)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.evidence.observations import (
+from hacore.core.evidence.observations import (
     FailedCommand,
     Leftover,
     MainProcess,
@@ -16,7 +16,7 @@ from hacore.evidence.observations import (
     Units,
     Unmonitored,
 )
-from hacore.evidence.units import (
+from hacore.core.evidence.units import (
     is_abandoned,
     list_own_parts,
     list_parts,
@@ -25,7 +25,7 @@ from hacore.evidence.units import (
     record_stop_request,
     update_memory,
 )
-from hacore.evidence.verdicts import Judgement, judge
+from hacore.core.evidence.verdicts import Judgement, judge
 
 LINKS = {
     "db.service": UnitLinks(

@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from hacore.evidence.observations import (
+from hacore.core.evidence.observations import (
     Evidence,
     HeldResource,
     Leftover,
@@ -23,7 +23,7 @@ from hacore.evidence.observations import (
     Unknown,
     Unmonitored,
 )
-from hacore.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end, judge_group
+from hacore.core.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end, judge_group
 
 RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
     *(Report("running"), Report("stopped"), Report("failed")),

@@ -9,22 +9,22 @@ from typing import Any
 import pytest
 
 from hacore import Cluster
-from hacore.api import doctor, metrics, status_reader, store_checks
-from hacore.api.control import Operation
-from hacore.api.goals import request_progress
-from hacore.api.status_reader import build_status
-from hacore.config.store_backends import CorosyncError, SqliteBackend
-from hacore.documents.checks import UNMONITORED
-from hacore.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
-from hacore.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.explain.cluster_history import ClusterHistory
-from hacore.explain.cluster_view import ClusterView, list_state_samples
-from hacore.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
-from hacore.explain.pending import explain_waiting
-from hacore.manager.node_lifecycle import timing_key
-from hacore.operations.service import Service
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
-from hacore.protocol.requests import WHOLE, Document, Snapshot
+from hacore.admin.api import doctor, metrics, status_reader, store_checks
+from hacore.admin.api.control import Operation
+from hacore.admin.api.goals import request_progress
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.explain.cluster_view import ClusterView, list_state_samples
+from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
+from hacore.admin.explain.pending import explain_waiting
+from hacore.core.documents.checks import UNMONITORED
+from hacore.core.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.manager.node_lifecycle import timing_key
+from hacore.core.operations.service import Service
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.core.protocol.requests import WHOLE, Document, Snapshot
+from hacore.node.config.store_backends import CorosyncError, SqliteBackend
+from hacore.node.history.cluster_history import ClusterHistory
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report, resource
 

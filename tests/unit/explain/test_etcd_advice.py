@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from hacore.api import status_reader
-from hacore.api.cluster import Planner
-from hacore.api.node_queries import PeerStatus
-from hacore.config.credentials import create_credentials
-from hacore.config.store_backends import EtcdBackend, SqliteBackend
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
-from hacore.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.explain.conditions import WarningCode, find_conditions, find_etcd_conditions
-from hacore.protocol.locks import agent_lock_key
-from hacore.reports.collectors import AuthorityCollector
+from hacore.admin.api import status_reader
+from hacore.admin.api.cluster import Planner
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.explain.conditions import WarningCode, find_conditions, find_etcd_conditions
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
+from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.node.config.credentials import create_credentials
+from hacore.node.config.store_backends import EtcdBackend, SqliteBackend
+from hacore.node.reports.collectors import AuthorityCollector
 from tests.support.etcd.stand_in import write_store_config
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
@@ -79,7 +79,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
     result = cluster.run("status", "--json")
     codes = [warning["code"] for warning in json.loads(result.stdout)["warning_details"]]
     assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
-    monkeypatch.setattr("hacore.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
+    monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
     text = cluster.run("status").stdout
     assert "off, and only then run `hacore recover`" in text
     assert ("takes over by itself" in text, "kills its services" in text) == (is_pair, not is_pair)

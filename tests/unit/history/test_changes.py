@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from hacore.explain.cluster_history import CHANGES, MAX_BYTES
-from hacore.protocol.requests import HISTORY
+from hacore.core.protocol.requests import HISTORY
+from hacore.node.history.cluster_history import CHANGES, MAX_BYTES
 from tests.support.store_locations import read_snapshot
 from tests.unit.cli.conftest import cluster, populated_cluster
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -9,15 +9,15 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.documents.schema import STATUS
-from hacore.drivers.stores import Store
-from hacore.drivers.stores.encoding import encode_value
-from hacore.drivers.stores.sqlite import SqliteStore
-from hacore.explain.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry
-from hacore.explain.history_store import append, read_history
-from hacore.protocol.requests import HISTORY, JSON, Document, Read, Snapshot
-from hacore.reports.history_writer import IncidentKeeper
-from hacore.trace.incident_files import DAYS_KEPT, LATEST_KEPT, copy_traces, find_copies
+from hacore.core.documents.schema import STATUS
+from hacore.core.protocol.requests import HISTORY, JSON, Document, Read, Snapshot
+from hacore.node.history.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry
+from hacore.node.history.history_store import append, read_history
+from hacore.node.reports.history_writer import IncidentKeeper
+from hacore.node.stores import Store
+from hacore.node.stores.encoding import encode_value
+from hacore.node.stores.sqlite import SqliteStore
+from hacore.node.trace.incident_files import DAYS_KEPT, LATEST_KEPT, copy_traces, find_copies
 from tests.support.store_locations import read_snapshot
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from hacore.explain.wording import NEGATIONS, explain_row
-from hacore.protocol.catalog import TABLES
+from hacore.admin.explain.wording import NEGATIONS, explain_row
+from hacore.core.protocol.catalog import TABLES
 
 ROWS = {row.id: row for table in TABLES.values() for row in table.rows}
 

@@ -13,9 +13,9 @@ from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.cli import main
-from hacore.importing.pacemaker import translate_cib
-from hacore.importing.translation import Fidelity, MalformedSourceError, Translation
+from hacore.admin.cli import main
+from hacore.admin.importing.pacemaker import translate_cib
+from hacore.admin.importing.translation import Fidelity, MalformedSourceError, Translation
 from tests.support.cibs import (
     bmc,
     clone,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.importing.translation import Fidelity
+from hacore.admin.importing.translation import Fidelity
 from tests.support.cibs import (
     bmc,
     clone,

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.api.cluster_file import ClusterFile, read_cluster_file
-from hacore.documents.rules import CompiledRules, NodeAffinity, compile_rules
-from hacore.documents.schema import status_of
-from hacore.importing.pve_translator import translate_proxmox
-from hacore.importing.translation import MalformedSourceError, Translation
+from hacore.admin.api.cluster_file import ClusterFile, read_cluster_file
+from hacore.admin.importing.pve_translator import translate_proxmox
+from hacore.admin.importing.translation import MalformedSourceError, Translation
+from hacore.core.documents.rules import CompiledRules, NodeAffinity, compile_rules
+from hacore.core.documents.schema import status_of
 from tests.unit.cli.fake_cluster import FakeCluster
 
 NODES = ["node1", "node2", "node3"]

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import patch
 
-from hacore.documents.node_reports import PRESENCE_REPORT
-from hacore.documents.rules import Rule
-from hacore.documents.schema import (
+from hacore.core.documents.node_reports import PRESENCE_REPORT
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.schema import (
     COMMANDS,
     MEMBERS,
     RESOURCES,
@@ -26,15 +26,15 @@ from hacore.documents.schema import (
     dump,
     lrm_key,
 )
-from hacore.documents.service_facts import collect_facts
-from hacore.drivers.services import describe_service
-from hacore.manager import round as master
-from hacore.manager.commands import append
-from hacore.manager.round import Decision
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.table import CompiledTable, Match
+from hacore.core.documents.service_facts import collect_facts
+from hacore.core.manager import round as master
+from hacore.core.manager.commands import append
+from hacore.core.manager.round import Decision
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.table import CompiledTable, Match
+from hacore.services import describe_service
 
 NODES = ("n1", "n2", "n3")
 MASTER_NODE = "n3"

@@ -2,7 +2,7 @@
 
 from hypothesis import strategies as st
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     Command,
     Commands,
     Disarm,
@@ -13,9 +13,9 @@ from hacore.documents.schema import (
     Settings,
     Status,
 )
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.locks import FENCING_OWNER, Lock
-from hacore.protocol.tables.service_table import SERVICE
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.locks import FENCING_OWNER, Lock
+from hacore.core.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import LAST_REQUEST_ID, MASTER_NODE, NODES, ClusterState
 
 SIDS = ("proc:a", "proc:b", "vm:1")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     COMMANDS,
     RESOURCES,
     STATUS,
@@ -16,12 +16,12 @@ from hacore.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.manager import services
-from hacore.manager.round import Decision
-from hacore.manager.round_state import RoundState
-from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.table import Row
+from hacore.core.manager import services
+from hacore.core.manager.round import Decision
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.table import Row
 from tests.unit.manager.cluster_state import (
     LAST_REQUEST_ID,
     MASTER_NODE,

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hacore.documents.rules import Rule, compile_rules
-from hacore.documents.schema import Capacity, DynamicStats, NodeFailure, ServiceRecord, StaticStats, Usage
-from hacore.manager.placement.capacity import Load
-from hacore.manager.placement.filters import Placement
+from hacore.core.documents.rules import Rule, compile_rules
+from hacore.core.documents.schema import Capacity, DynamicStats, NodeFailure, ServiceRecord, StaticStats, Usage
+from hacore.core.manager.placement.capacity import Load
+from hacore.core.manager.placement.filters import Placement
 
 NODES = ("n1", "n2", "n3")
 GIB = 2**30

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     COMMANDS,
     RULES,
     STATUS,
@@ -22,10 +22,10 @@ from hacore.documents.schema import (
     lrm_key,
     status_of,
 )
-from hacore.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
-from hacore.manager.dry_run import with_documents
-from hacore.manager.round_state import MAX_REFUSALS
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.round_state import MAX_REFUSALS
+from hacore.core.protocol.requests import Document, Snapshot
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     VM,

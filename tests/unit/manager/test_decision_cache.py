@@ -6,13 +6,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from hacore.documents.rules import StartOrder
-from hacore.documents.schema import RULES, STATUS, DocumentError, ServiceRecord, Status, dump, status_of
-from hacore.manager import round_state, services
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.dry_run import with_documents
-from hacore.manager.round_state import RoundState
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import RULES, STATUS, DocumentError, ServiceRecord, Status, dump, status_of
+from hacore.core.manager import round_state, services
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.requests import Document, Snapshot
 from tests.unit.manager.cluster_state import MASTER_NODE, WEB, ClusterState, apply_decision, decide
 from tests.unit.manager.cluster_strategies import clusters
 

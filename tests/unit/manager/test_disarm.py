@@ -4,10 +4,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from hacore.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
-from hacore.manager.round_state import RoundState
-from hacore.protocol.locks import Lock
-from hacore.protocol.tables.disarm_table import DISARM
+from hacore.core.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.locks import Lock
+from hacore.core.protocol.tables.disarm_table import DISARM
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     NODES,

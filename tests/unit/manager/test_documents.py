@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents import schema
-from hacore.documents.schema import (
+from hacore.core.documents import schema
+from hacore.core.documents.schema import (
     COMMANDS,
     DYNAMIC_STATS,
     MEMBERS,
@@ -35,8 +35,8 @@ from hacore.documents.schema import (
     dump,
     lrm_key,
 )
-from hacore.documents.validation import leave_out_invalid
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.protocol.requests import Document, Snapshot
 
 EMPTY = Snapshot({}, 0)
 

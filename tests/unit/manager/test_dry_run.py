@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     COMMANDS,
     RULES,
     Commands,
@@ -20,11 +20,11 @@ from hacore.documents.schema import (
     commands_of,
     dump,
 )
-from hacore.drivers.services import describe_service
-from hacore.manager import dry_run as module
-from hacore.manager.commands import append
-from hacore.manager.dry_run import Plan, with_documents
-from hacore.protocol.requests import Snapshot
+from hacore.core.manager import dry_run as module
+from hacore.core.manager.commands import append
+from hacore.core.manager.dry_run import Plan, with_documents
+from hacore.core.protocol.requests import Snapshot
+from hacore.services import describe_service
 from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState
 from tests.unit.manager.cluster_strategies import clusters
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
-from hacore.documents.schema import (
+from hacore.core.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.schema import (
     ADMITTED,
     STATUS,
     UNREADABLE,
@@ -22,16 +22,16 @@ from hacore.documents.schema import (
     dump,
     status_of,
 )
-from hacore.documents.service_facts import collect_facts
-from hacore.manager import nodes
-from hacore.manager.admission import admit, apply_admitted
-from hacore.manager.round import _build_decision
-from hacore.manager.round_state import RoundState
-from hacore.manager.services import ACTIONS, FACTS, ServiceStep
-from hacore.protocol.locks import Lock, agent_lock_key
-from hacore.protocol.requests import Document, Health, ServiceDescription, Snapshot
-from hacore.protocol.table import CompiledTable
-from hacore.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
+from hacore.core.documents.service_facts import collect_facts
+from hacore.core.manager import nodes
+from hacore.core.manager.admission import admit, apply_admitted
+from hacore.core.manager.round import _build_decision
+from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import Document, Health, ServiceDescription, Snapshot
+from hacore.core.protocol.table import CompiledTable
+from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, apply_decision, only_event
 
 

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import NO_RULES
-from hacore.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
-from hacore.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
-from hacore.manager.placement.filters import Placement
-from hacore.manager.placement.selection import choose_node
+from hacore.core.documents.rules import NO_RULES
+from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
+from hacore.core.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
+from hacore.core.manager.placement.filters import Placement
+from hacore.core.manager.placement.selection import choose_node
 from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
 
 GB = 10**9

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
-from hacore.documents.schema import NodeFailure, ServiceRecord
-from hacore.lab.pve.pve_daemons import choose_pve_node
-from hacore.manager.placement.filters import Strategy
-from hacore.manager.placement.selection import choose_node
+from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
+from hacore.core.documents.schema import NodeFailure, ServiceRecord
+from hacore.core.manager.placement.filters import Strategy
+from hacore.core.manager.placement.selection import choose_node
+from hacore_lab.pve.pve_daemons import choose_pve_node
 from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
 
 VM = "vm:1"

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import Rule, compile_rules
-from hacore.documents.schema import RULES, ServiceRecord, dump
-from hacore.manager.dry_run import Plan, with_documents
+from hacore.core.documents.rules import Rule, compile_rules
+from hacore.core.documents.schema import RULES, ServiceRecord, dump
+from hacore.core.manager.dry_run import Plan, with_documents
 from tests.unit.manager.cluster_state import NODES, ClusterState
 from tests.unit.manager.test_dry_run import plan
 from tests.unit.manager.test_rules import keep_apart, keep_on, keep_together

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.documents.schema import Capacity, DynamicStats, ServiceRecord, Settings, StaticStats, Usage
-from hacore.manager.placement.capacity import Loads
-from hacore.manager.placement.selection import RebalanceMove, imbalance, rebalance
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
+from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, Settings, StaticStats, Usage
+from hacore.core.manager.placement.capacity import Loads
+from hacore.core.manager.placement.selection import RebalanceMove, imbalance, rebalance
 from tests.unit.manager.placement_case import GIB, PlacementCase, record, running_record
 
 REBALANCE_NOW = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)

@@ -7,10 +7,10 @@ import json
 import msgspec
 import pytest
 
-from hacore.documents.redaction import DocumentHider, hide_document, hide_request, is_secret, mask_secrets
-from hacore.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
-from hacore.documents.validation import find_invalid_parts
-from hacore.protocol.requests import (
+from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, is_secret, mask_secrets
+from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.validation import find_invalid_parts
+from hacore.core.protocol.requests import (
     JSON,
     Document,
     FindServices,

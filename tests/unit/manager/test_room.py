@@ -7,12 +7,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import NodeAffinity, ResourceAffinity
-from hacore.documents.schema import RESOURCES, Capacity, Disarm, Resource, ServiceRecord, dump, parse_memory, status_of
-from hacore.drivers.services import describe_service
-from hacore.errors import InvalidInputError
-from hacore.manager.decision_cache import DecisionCache
-from hacore.manager.dry_run import assign_first_nodes, find_shortages, plan, with_documents
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
+from hacore.core.documents.schema import (
+    RESOURCES,
+    Capacity,
+    Disarm,
+    Resource,
+    ServiceRecord,
+    dump,
+    parse_memory,
+    status_of,
+)
+from hacore.core.errors import InvalidInputError
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.dry_run import assign_first_nodes, find_shortages, plan, with_documents
+from hacore.services import describe_service
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, ClusterState, apply_decision, decide, only_event
 
 GIB = 1 << 30

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     COMMANDS,
     RESOURCES,
     STATIC_STATS,
@@ -22,16 +22,16 @@ from hacore.documents.schema import (
     resources_of,
     status_of,
 )
-from hacore.manager.dry_run import with_documents
-from hacore.manager.round import can_be_master, has_pending_work
-from hacore.manager.round_state import NodeObservations
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.protocol.requests import Document, Snapshot
-from hacore.protocol.table import ALWAYS
-from hacore.protocol.tables import service_table
-from hacore.protocol.tables.node_table import NODE
-from hacore.protocol.tables.service_table import SERVICE
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.round import can_be_master, has_pending_work
+from hacore.core.manager.round_state import NodeObservations
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.table import ALWAYS
+from hacore.core.protocol.tables import service_table
+from hacore.core.protocol.tables.node_table import NODE
+from hacore.core.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     VM,
@@ -356,7 +356,7 @@ def test_frozen_service_leaves_a_removed_node_only_if_that_is_off(powered_off: t
 def test_power_off_of_an_unmarked_node_is_detected() -> None:
     cluster = ClusterState(settings=Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]}))
     check_power_off(DecisionRun.of(cluster))
-    with patch("hacore.manager.nodes._unfenced_nodes", lambda *_: iter(["n1"])), pytest.raises(AssertionError):
+    with patch("hacore.core.manager.nodes._unfenced_nodes", lambda *_: iter(["n1"])), pytest.raises(AssertionError):
         check_power_off(DecisionRun.of(cluster))
 
 

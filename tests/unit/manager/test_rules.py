@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.rules import (
+from hacore.core.documents.rules import (
     CHECKS,
     NO_RULES,
     CompiledRules,
@@ -20,8 +20,8 @@ from hacore.documents.rules import (
     parse_rules,
     rules_of,
 )
-from hacore.documents.schema import RULES, DocumentError, dump
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.documents.schema import RULES, DocumentError, dump
+from hacore.core.protocol.requests import Document, Snapshot
 
 NODES = ["n1", "n2", "n3"]
 SIDS = [f"vm:{number}" for number in range(1, 8)]
@@ -145,7 +145,7 @@ def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> No
     }
     rules = needed[check.__name__]
     assert compile_named(**rules).infeasible
-    monkeypatch.setattr("hacore.documents.rules.CHECKS", [each for each in CHECKS if each is not check])
+    monkeypatch.setattr("hacore.core.documents.rules.CHECKS", [each for each in CHECKS if each is not check])
     assert not compile_named(**rules).infeasible
 
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from hacore.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
-from hacore.manager.round_state import RoundState
-from hacore.protocol.requests import Problem
-from hacore.protocol.tables.service_table import SERVICE
+from hacore.core.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     REQUEST_ID,

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
-from hacore.documents.schema import Capacity, Resource, ServiceRecord, Usage, dump
-from hacore.documents.validation import leave_out_invalid
-from hacore.manager.dry_run import with_documents
-from hacore.protocol.requests import Snapshot
+from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
+from hacore.core.documents.schema import Capacity, Resource, ServiceRecord, Usage, dump
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.protocol.requests import Snapshot
 from tests.unit.manager.cluster_state import MASTER_NODE, ClusterState, decide
 
 GIB = 1 << 30

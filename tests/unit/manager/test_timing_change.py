@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.documents.schema import (
+from hacore.core.documents.schema import (
     MEMBERS,
     SETTINGS,
     STATUS,
@@ -18,10 +18,10 @@ from hacore.documents.schema import (
     Update,
     dump,
 )
-from hacore.manager.node_lifecycle import TimingChange, can_coexist, timing_key
-from hacore.protocol.durations import Timing
-from hacore.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.protocol.requests import Document, Snapshot
+from hacore.core.manager.node_lifecycle import TimingChange, can_coexist, timing_key
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.protocol.requests import Document, Snapshot
 
 NODES = ["n1", "n2", "n3"]
 SLOW = Timing(round_s=10.0)

@@ -5,8 +5,8 @@ from dataclasses import replace
 from itertools import product
 from typing import Any
 
-from hacore.protocol.table import Action, Fact, FactSource, Guard, Row, Scope, Table
-from hacore.protocol.tables import GRANTED, HEARTBEAT, QUORATE, crm_table, lrm_table
+from hacore.core.protocol.table import Action, Fact, FactSource, Guard, Row, Scope, Table
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE, crm_table, lrm_table
 
 Problems = list[str]
 """The rows that violate a property."""

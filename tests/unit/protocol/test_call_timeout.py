@@ -1,6 +1,6 @@
 """The timeout of calls follows a slow store, but not an outage, and stays within the lease."""
 
-from hacore.protocol.durations import HEADROOM, MEMORY_ROUNDS, CallTimeout, Timing
+from hacore.core.protocol.durations import HEADROOM, MEMORY_ROUNDS, CallTimeout, Timing
 
 TIMING = Timing(outage_s=10, call_timeout_s=0.25)
 

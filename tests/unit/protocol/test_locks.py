@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.protocol.locks import (
+from hacore.core.protocol.locks import (
     FENCING_OWNER,
     MANAGER_LOCK_KEY,
     ChangeTracker,
@@ -14,7 +14,7 @@ from hacore.protocol.locks import (
     heartbeat_key,
     is_switched_off,
 )
-from hacore.protocol.requests import ABSENT, Document, Snapshot
+from hacore.core.protocol.requests import ABSENT, Document, Snapshot
 
 KEY = agent_lock_key("n1")
 LIFETIME_S = 9.0

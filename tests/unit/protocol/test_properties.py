@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from hacore.protocol import properties
-from hacore.protocol.properties import PropertyDeclaration
+from hacore.core.protocol import properties
+from hacore.core.protocol.properties import PropertyDeclaration
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES
 from model_check.proof.invariants import INVARIANTS
 from model_check.pve.deviations import DEVIATIONS
@@ -62,5 +62,5 @@ def find_declarations(path: Path) -> Iterator[int]:
 
 
 def test_properties_are_declared_in_one_module() -> None:
-    files = [path for package in ("hacore", "model_check") for path in (ROOT / package).rglob("*.py")]
+    files = [path for package in ("hacore", "hacore_lab", "model_check") for path in (ROOT / package).rglob("*.py")]
     assert [path for path in files if any(find_declarations(path))] == [Path(properties.__file__)]

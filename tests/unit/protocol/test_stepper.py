@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.base import Stepper, TableStepper, build_machine
-from hacore.protocol.catalog import TABLES
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table, TableError
+from hacore.core.daemons.base import Stepper, TableStepper, build_machine
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table, TableError
 from tests.model_check.truth_tables import fact_columns, satisfying_cases
 
 MAX_EXHAUSTIVE_FACTS = 10

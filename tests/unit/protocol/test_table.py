@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table, TableError
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table, TableError
 
 A, B, C = (Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABC")
 READ = Fact("READ", FactSource.READ, "A document contains it.")

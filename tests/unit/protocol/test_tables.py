@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from hacore.protocol.catalog import TABLES, declared_names
-from hacore.protocol.table import ALWAYS, Action, Scope, Table, TableError
-from hacore.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table
-from hacore.protocol.tables.crm_table import CRM
-from hacore.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.catalog import TABLES, declared_names
+from hacore.core.protocol.table import ALWAYS, Action, Scope, Table, TableError
+from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table
+from hacore.core.protocol.tables.crm_table import CRM
+from hacore.core.protocol.tables.lrm_table import LRM
 from tests.unit.protocol.table_properties import (
     Problems,
     find_active_published_elsewhere,

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.config.directory import check_timing_names, timing_of
-from hacore.documents.schema import Settings
-from hacore.protocol.durations import Timing, TimingError, start_pause_s
+from hacore.core.documents.schema import Settings
+from hacore.core.protocol.durations import Timing, TimingError, start_pause_s
+from hacore.node.config.directory import check_timing_names, timing_of
 
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""

@@ -11,14 +11,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
+from hacore.core.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
+from hacore.core.operations.driver import Config, Containment, NotInstalledError, Part, ServiceError
+from hacore.core.operations.service import Service, is_kill_complete
+from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import share_calls
-from hacore.operations.driver import Config, Containment, NotInstalledError, Part, ServiceError
-from hacore.operations.service import Service, is_kill_complete
-from hacore.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
-from hacore.runtime import service_killer
-from hacore.runtime.service_killer import Examiner, ServiceKiller
+from hacore.node.runtime import service_killer
+from hacore.node.runtime.service_killer import Examiner, ServiceKiller
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
@@ -108,7 +108,9 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNode:
         "find_commands": lambda _: resolve(node.machine["commands"]),
     }.items():
         monkeypatch.setattr(service_killer, name, fake)
-    monkeypatch.setattr("hacore.operations.service.is_upgrading", lambda _, job: job.sid == node.machine["upgraded"])
+    monkeypatch.setattr(
+        "hacore.core.operations.service.is_upgrading", lambda _, job: job.sid == node.machine["upgraded"]
+    )
     node.start_lrm()
     return node
 

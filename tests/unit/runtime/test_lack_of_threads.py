@@ -8,9 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask, TaskRunner
-from hacore.protocol.requests import (
+from hacore.core.protocol.requests import (
     CollectCheckResults,
     CollectPowerOutcomes,
     FindCopies,
@@ -22,12 +20,14 @@ from hacore.protocol.requests import (
     Spawn,
     StopCopy,
 )
-from hacore.reports.monitoring import CheckRunner
-from hacore.runtime.crm_host import FencingWorkers
-from hacore.runtime.service_killer import ServiceKiller
-from hacore.runtime.service_searches import CopyFinder, ServiceFinder
-from hacore.runtime.workers import Workers
-from hacore.trace.recorder import Trace
+from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask, TaskRunner
+from hacore.node.reports.monitoring import CheckRunner
+from hacore.node.runtime.crm_host import FencingWorkers
+from hacore.node.runtime.service_killer import ServiceKiller
+from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
 
 JOB = Job("1", "proc:web", "started", {"command": "sleep 1000"})
 MAX_WAIT_S = 30.0

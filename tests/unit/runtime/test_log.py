@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from hacore.explain.event_types import ERROR, INFO, NOTICE, WARNING, format_event, severity
+from hacore.node.history.event_types import ERROR, INFO, NOTICE, WARNING, format_event, severity
 from tests.support.clusters.process_cluster import ROOT
 
 LOG_EVENT_SOURCE = """
-from hacore.protocol.requests import EmitEvent
+from hacore.core.protocol.requests import EmitEvent
 from hacore.linux.tasks import BackgroundWriter
-from hacore.reports.log import Log
+from hacore.node.reports.log import Log
 background = BackgroundWriter()
 Log("crm", background).log_event(EmitEvent("node_state", {"node": "beta", "from": "unknown", "to": "fence"}))
 background.finish(20)

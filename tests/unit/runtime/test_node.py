@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
-from hacore.runtime.supervisor import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
+from hacore.node.runtime.supervisor import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeSuperv
 
 def end_daemon(node: NodeSupervisor, daemon: str, code: int, patch: pytest.MonkeyPatch) -> None:
     """Make a daemon exit that is due to be restarted."""
-    patch.setattr("hacore.runtime.supervisor.reap", lambda: [(node.pids[daemon], code)])
+    patch.setattr("hacore.node.runtime.supervisor.reap", lambda: [(node.pids[daemon], code)])
     node._reap()
     node.start_at_s[daemon] = 0.0
 

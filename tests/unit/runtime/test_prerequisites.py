@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import Lack
-from hacore.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.reports.collectors import PrerequisiteCollector
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.node.reports.collectors import PrerequisiteCollector
 
 
 def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,8 +16,8 @@ def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: py
     group = {"members": ["proc:disk", "libvirt:web"], "disk": {"command": "x"}, "web": guest}
     resources = {"libvirt:web": Resource("n1", config=guest), "group:all": Resource("n1", config=group)}
     collector, path = PrerequisiteCollector(tmp_path), os.environ["PATH"]
-    monkeypatch.setattr("hacore.reports.collectors.MIN_PAUSE_S", 0)
-    monkeypatch.setattr("hacore.reports.collectors.PAUSE_FACTOR", 0)
+    monkeypatch.setattr("hacore.node.reports.collectors.MIN_PAUSE_S", 0)
+    monkeypatch.setattr("hacore.node.reports.collectors.PAUSE_FACTOR", 0)
 
     def collect() -> list[tuple[bool, bool]]:
         lacks = collector.collect(NodeDuties("n1", Status(), resources, LrmStatus(), Settings())).values()

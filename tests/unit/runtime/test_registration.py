@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from hacore.config.directory import create
-from hacore.config.machine import open_store
-from hacore.documents.schema import dump
-from hacore.drivers.stores import Store
-from hacore.lab.trace_check.checker import check
+from hacore.core.documents.schema import dump
+from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
-from hacore.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
-from hacore.runtime.joining import NodeStore, identify_machine, try_to_register
-from hacore.trace.recorder import Trace
+from hacore.node.config.directory import create
+from hacore.node.config.machine import open_store
+from hacore.node.runtime.joining import NodeStore, identify_machine, try_to_register
+from hacore.node.stores import Store
+from hacore.node.trace.recorder import Trace
+from hacore_lab.trace_check.checker import check
 
 ORIGINAL = MachineBoot("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
 REBOOTED = replace(ORIGINAL, instance="second boot")

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from hacore.daemons import replica_runs
-from hacore.daemons.replica_runs import InspectReplica, ReplicaRun
-from hacore.documents.node_reports import ReplicaReport, record_key
-from hacore.documents.schema import STATUS
-from hacore.errors import RefusedError, StoreError
-from hacore.protocol.requests import JSON, Committed, Conflict, Unavailable
-from hacore.protocol.table import Fact
-from hacore.protocol.tables.replica_table import FOR_CLAIM, FOR_START
-from hacore.runtime.replica_claims import claim, run_on_store
+from hacore.core.daemons import replica_runs
+from hacore.core.daemons.replica_runs import InspectReplica, ReplicaRun
+from hacore.core.documents.node_reports import ReplicaReport, record_key
+from hacore.core.documents.schema import STATUS
+from hacore.core.errors import RefusedError, StoreError
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
+from hacore.core.protocol.table import Fact
+from hacore.core.protocol.tables.replica_table import FOR_CLAIM, FOR_START
+from hacore.node.runtime.replica_claims import claim, run_on_store
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -184,7 +184,7 @@ def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypat
 
 def test_claim_imports_neither_drivers_of_services_nor_the_manager(cluster: FakeCluster) -> None:
     words = ["-C", str(cluster.directory), "replica", "claim", NAME, "--node", A]
-    script = f"import sys, hacore.cli; hacore.cli.main({words}, standalone_mode=False); print(*sys.modules)"
+    script = f"import sys, hacore.admin.cli; hacore.admin.cli.main({words}, standalone_mode=False); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
     assert cluster.value(KEY) == {"current": [A]}
-    assert not {"hacore.drivers.services", "hacore.manager", "hacore.api", "hacore.trace"} & {*loaded}
+    assert not {"hacore.services", "hacore.core.manager", "hacore.admin.api", "hacore.node.trace"} & {*loaded}

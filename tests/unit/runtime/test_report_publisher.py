@@ -4,13 +4,13 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from hacore.config.directory import create, read_documents
-from hacore.config.machine import open_store
-from hacore.daemons.assignments import NodeDuties
-from hacore.documents.node_reports import PREREQUISITES_REPORT, Lack
-from hacore.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.drivers.stores import Store, StoreError
-from hacore.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
+from hacore.node.config.directory import create, read_documents
+from hacore.node.config.machine import open_store
+from hacore.node.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
+from hacore.node.stores import Store, StoreError
 
 KEY = PREREQUISITES_REPORT.key("node1")
 

@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.daemons.crm import Crm
-from hacore.daemons.lrm import Lrm
-from hacore.protocol.durations import Timing
-from hacore.runtime.daemon_host import time_to_turn_s
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.protocol.durations import Timing
+from hacore.node.runtime.daemon_host import time_to_turn_s
 
 TIMING = Timing(outage_s=8.0, call_timeout_s=0.25)
 

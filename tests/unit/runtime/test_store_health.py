@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from hacore.protocol.durations import Timing
-from hacore.protocol.requests import Committed, EmitEvent, Unavailable
-from hacore.reports.log import StoreHealth
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Committed, EmitEvent, Unavailable
+from hacore.node.reports.log import StoreHealth
 
 GOOD, SLOW, FAILED = (Committed(1), 0.01), (Committed(1), 0.5), (Unavailable("no leader"), 0.3)
 

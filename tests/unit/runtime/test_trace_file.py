@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.trace import trace_file
+from hacore.node.trace import trace_file
 
 
 def test_full_disk_is_logged_once(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:

@@ -1,0 +1,216 @@
+"""A connection to a cluster: the entry point of the Python API.
+
+Most methods are defined in the module of their subject, as functions whose first argument is the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from hacore.admin.api import configuration, control, drill, edits, members, node_queries, repairs
+from hacore.admin.api.arguments import check_arguments, convert_argument, require_member
+from hacore.admin.api.configuration import RequestedState, revise
+from hacore.admin.api.control import plan_command
+from hacore.admin.api.redundancy import NO_QUORUM
+from hacore.admin.api.repairs import Documents
+from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
+from hacore.admin.api.store_access import StoreConnection, describe_service, open_as_operator, read
+from hacore.core.documents.rules import Rule, parse_rules
+from hacore.core.documents.schema import RULES, DocumentError, Resource, check_node, check_sid, resources_of
+from hacore.core.documents.validation import find_invalid_parts
+from hacore.core.errors import ArgumentError
+from hacore.core.manager.dry_run import Plan, plan
+from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.node.stores import Store
+
+if TYPE_CHECKING:
+    from hacore.admin.api.history import HistoryReport
+    from hacore.admin.api.traces import Explainer
+    from hacore.admin.explain.findings import Finding
+
+
+@check_arguments
+class Planner:
+    """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
+
+    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError, except
+    in a move: its plan shows the master's refusal.
+    """
+
+    def __init__(self, snapshot: Snapshot, store: Store | None = None) -> None:
+        """With ``store``, which must stay open, the plans for a node also check the store's quorum."""
+        self._snapshot, self._store = snapshot, store
+
+    @classmethod
+    def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
+        """Return a planner for the output of ``hacore plan documents``. No cluster is needed.
+
+        Raises DocumentError for an invalid part, or an unknown field of a rule: a plan without them would mislead.
+        """
+        snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
+        for part in find_invalid_parts(snapshot):
+            raise DocumentError(str(part))
+        parse_rules(snapshot[RULES].value, RULES)
+        return cls(snapshot)
+
+    def node_down(self, node: str) -> Plan:
+        """Preview what happens if the node fails now and is fenced."""
+        require_member(self._snapshot, node)
+        if not (warnings := self._check_quorum(node)):
+            return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+        unchanged = plan(self._snapshot, lambda seen: seen, describe=describe_service)
+        started = [sid for sid, resource in resources_of(self._snapshot).items() if resource.state == "started"]
+        stranded = dict.fromkeys(started, f"is not recovered, because {NO_QUORUM}")
+        return replace(unchanged, stranded=stranded, warnings=warnings)
+
+    def maintenance(self, node: str) -> Plan:
+        """Preview what happens if the node is put into maintenance."""
+        require_member(self._snapshot, node)
+        return replace(self.command(f"enable-node-maintenance {node}"), warnings=self._check_quorum(node))
+
+    def migrate(self, sid: str, node: str) -> Plan:
+        """Preview the migration of a service."""
+        return self.command(f"migrate {sid} {node}")
+
+    def relocate(self, sid: str, node: str) -> Plan:
+        """Preview the relocation of a service."""
+        return self.command(f"relocate {sid} {node}")
+
+    def command(self, text: str) -> Plan:
+        """Preview a command in the master's queue, such as ``stop proc:web 10``."""
+        return plan_command(self._snapshot, text)
+
+    def state(self, sid: str, state: RequestedState) -> Plan:
+        """Preview a new requested state of a service."""
+        return revise(self._snapshot, partial(edits.change_service, sid, {"state": state})).plan
+
+    def add(self, sid: str, node: str) -> Plan:
+        """Preview a new service with the requested state started."""
+        return revise(self._snapshot, partial(edits.insert_service, check_sid(sid), Resource(check_node(node)))).plan
+
+    def rules(self, added: Mapping[str, Rule]) -> Plan:
+        """Preview additional placement rules, given by id. Raises RefusedError as ``Cluster.add_rule`` does."""
+        return revise(self._snapshot, lambda _, old: old.with_rules(added)).plan
+
+    def _check_quorum(self, node: str) -> tuple[str, ...]:
+        found = find_quorum_warnings(self._store, self._snapshot, node) if self._store else ()
+        return tuple(warning.text for warning in found)
+
+
+@check_arguments
+class Cluster(StoreConnection):
+    """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
+
+    Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.
+    """
+
+    @classmethod
+    def open(cls, directory: str | Path, *, on_progress: Callable[[str], object] = lambda _: None) -> Self:
+        """Connect to the cluster whose directory is given, as in ``hacore -C DIR``. Raises StoreError.
+
+        While a method waits, ``on_progress`` is called with one line of text per step.
+        """
+        path = convert_argument("directory", directory, Path)
+        if not callable(on_progress):
+            raise ArgumentError("on_progress must be a function, such as print")
+        return cls(path, open_as_operator(path), on_progress)
+
+    def status(self) -> ClusterStatus:
+        """Return the master, the nodes, the services and warnings.
+
+        To learn whether a master is active, this asks the master to renew its lock, and waits for the renewal.
+        """
+        return self._status_reader.read()
+
+    @cached_property
+    def _status_reader(self) -> StatusReader:
+        return StatusReader(self.directory, self.store)
+
+    def plan(self) -> Planner:
+        """Return a planner for the current documents, as in ``cluster.plan().node_down("node1")``."""
+        return Planner(read(self.store), self.store)
+
+    def doctor(self) -> list[Finding]:
+        """Check whether this machine is ready to be a node. Problems are findings, not exceptions."""
+        from hacore.admin.api.doctor import run_checks
+
+        return list(run_checks(self.directory))
+
+    def why(self, *places: Path) -> Explainer:
+        """Return an explainer, as in ``cluster.why().fenced("node1")``. It adds the traces here, or in ``places``."""
+        from hacore.admin.api.traces import Explainer
+
+        return Explainer(self.directory, places)
+
+    def history(self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None) -> HistoryReport:
+        """Return the recorded decisions, events and changes; with ``subject``, only those of that service or node.
+
+        ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries.
+        """
+        from hacore.admin.api.history import report_history
+
+        return report_history(self.store, subject, since_s, limit)
+
+    def documents(self) -> Documents:
+        """Return direct access to the documents in the store, for repairs."""
+        return Documents(self.store)
+
+    config = configuration.config
+    add = edits.add
+    change = edits.change
+    remove = edits.remove
+
+    export = configuration.export
+    apply = edits.apply
+    apply_edits = edits.apply_edits
+
+    start = edits.start
+    restart = edits.restart
+    stop = edits.stop
+    migrate = control.migrate
+    relocate = control.relocate
+    cancel_migration = control.cancel_migration
+    drill = drill.drill
+
+    enable_maintenance = control.enable_maintenance
+    disable_maintenance = control.disable_maintenance
+    disarm = control.disarm
+    arm = control.arm
+    shutdown = control.shutdown
+    cancel_shutdown = control.cancel_shutdown
+
+    add_rule = edits.add_rule
+    remove_rule = edits.remove_rule
+    rules = configuration.rules
+
+    add_fence_device = edits.add_fence_device
+    remove_fence_devices = edits.remove_fence_devices
+    query_fence_devices = node_queries.query_fence_devices
+    check_fencing = control.check_fencing
+    fence = control.fence
+    confirm_off = control.confirm_off
+
+    accept_loss = repairs.accept_loss
+
+    add_member = members.add_member
+    remove_member = members.remove_member
+    check_member = members.check_member
+    replace_member = members.replace_member
+    members = members.members
+
+    change_settings = edits.change_settings
+    settings = configuration.settings
+
+    def close(self) -> None:
+        """Close the connection."""
+        self.store.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

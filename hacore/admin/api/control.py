@@ -1,0 +1,321 @@
+"""Operations that the daemons carry out later, and the commands for the master: moves, maintenance and fencing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from time import thread_time
+from typing import Literal
+
+from hacore.admin.api import goals
+from hacore.admin.api.arguments import check_arguments, get_managed, require_member
+from hacore.admin.api.goals import Goal, Progress, command_progress
+from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.conditions import Condition, WarningCode
+from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
+from hacore.core.manager import commands
+from hacore.core.manager.dry_run import Plan, find_move_rejection, plan, with_documents
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.linux.clock import now_s, time_of_day_s
+
+READ_INTERVAL_S = 3.0
+"""The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
+POLL_INTERVAL_S = 0.05
+PAUSE_FACTOR = 4
+"""A wait pauses this many times as long as its last evaluation has computed, so it uses about a fifth of a core."""
+RETRY_INTERVAL_S = 0.5
+TIMEOUT_ADVICE = "the command remains in effect; see `hacore status`"
+
+
+@check_arguments
+@dataclass(frozen=True)
+class Operation:
+    """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
+
+    _cluster: StoreConnection = field(repr=False)
+    _goal: Goal = field(repr=False)
+    _timeout_advice: str = field(repr=False)
+    warnings: tuple[Condition, ...] = ()
+    command: Command | None = None
+    """The entry in the master's queue; None if the request has changed the configuration directly."""
+
+    def progress(self) -> Progress:
+        """Return the current progress, without waiting."""
+        return self._goal(ClusterView(read(self._cluster.store), time_of_day_s()))
+
+    def wait(self, timeout_s: float) -> None:
+        """Return when the request has had its effect, even if the store has failed to answer meanwhile.
+
+        Raises OperationFailedError if the master has refused the request or a node has failed to carry it out, and
+        WaitTimeoutError after ``timeout_s``. A timeout cancels nothing, so the caller may wait again.
+        """
+        progress = follow(self._cluster, self._goal, timeout_s)
+        if progress.done is False:
+            raise OperationFailedError(f"not done: {progress.text}")
+        if not progress.done:
+            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {self._timeout_advice}")
+
+
+def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
+    """Queue the command that ``make_command`` builds from the documents."""
+
+    def change(snapshot: Snapshot) -> Commands:
+        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
+
+    return _write_queue(cluster, change, goal)
+
+
+def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout_s: float) -> Operation:
+    """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
+    deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
+
+    def change(snapshot: Snapshot) -> Commands:
+        nonlocal may_be_queued
+        current = commands_of(snapshot)
+        may_be_queued = True
+        if current.queue and current.queue[-1].text == text:  # as after an attempt whose answer was lost
+            return current
+        return commands.append(current, text, time_of_day_s())
+
+    while True:
+        try:
+            return _write_queue(cluster, change, goal)
+        except StoreUnavailableError as problem:
+            if now_s() >= deadline_s:
+                if not may_be_queued:
+                    raise
+                advice = "the command may have been queued; see `hacore status`"
+                raise WaitTimeoutError(f"the store did not answer within {timeout_s:g} s; {advice}") from problem
+        if is_first_attempt:
+            cluster.on_progress("waiting for the store")
+        is_first_attempt = False
+        time.sleep(RETRY_INTERVAL_S)
+
+
+def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], goal: Goal) -> Operation:
+    """Change the queue, and return the operation for its last command."""
+    queued = update(cluster.store, COMMANDS, change).queue[-1]
+    return Operation(cluster, partial(command_progress, queued.id, goal), TIMEOUT_ADVICE, command=queued)
+
+
+def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
+    """Report the progress until it can no longer change, for up to ``timeout_s``. Returns the last progress."""
+    deadline_s = now_s() + timeout_s
+    shown = ""
+    while True:
+        began_cpu_s = thread_time()
+        seen = cluster.store.read(("",))
+        if isinstance(seen, Unavailable):
+            progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
+        else:
+            progress, since = goal(ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
+        if progress.text not in {shown, ""}:
+            cluster.on_progress(progress.text)
+        shown = progress.text
+        if progress.done is not None or now_s() >= deadline_s:
+            return progress
+        until_s = min(deadline_s, now_s() + READ_INTERVAL_S)
+        pause_s = min(PAUSE_FACTOR * (thread_time() - began_cpu_s), until_s - now_s())
+        if pause_s > 0:
+            time.sleep(pause_s)
+        while now_s() < until_s and not cluster.store.has_changed(since, ("",)):
+            time.sleep(POLL_INTERVAL_S)
+
+
+def plan_command(snapshot: Snapshot, text: str) -> Plan:
+    """Return the effects of a command in the master's queue, such as ``stop proc:web 10``."""
+
+    def append(settled: Snapshot) -> Snapshot:
+        return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), text))})
+
+    return plan(snapshot, append, describe=describe_service)
+
+
+# ----------------------------------------------------------------------------------------------------------- moves
+
+
+def migrate(cluster: StoreConnection, sid: str, node: str) -> Operation:
+    """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
+    return _move(cluster, "migrate", sid, node)
+
+
+def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
+    """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
+
+    Raises RefusedError if the service is ignored or already there, or could not start on the node.
+    """
+    return _move(cluster, "relocate", sid, node)
+
+
+def cancel_migration(cluster: StoreConnection, sid: str) -> Operation:
+    """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
+    source = get_managed(read(cluster.store), sid).node
+    return queue_command(cluster, lambda _: f"cancel-move {sid}", partial(goals.cancellation_progress, sid, source))
+
+
+def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
+    attempts: list[Snapshot] = []
+
+    def make_command(snapshot: Snapshot) -> str:
+        attempts.append(snapshot)
+        resource = get_managed(snapshot, sid)
+        require_member(snapshot, node)
+        record = status_of(snapshot).services.get(sid)
+        if node == (record.node if record else resource.node):
+            raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
+        is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
+        if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
+            raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
+        return f"{verb} {sid} {node}"
+
+    operation = queue_command(cluster, make_command, goals.move_progress(sid, node))
+    # The plan only adds warnings, so the move need not wait for it.
+    expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
+    warnings = (*_warn_of_other_node(expected, sid, node), *_warn_of_doubtful_starts(expected))
+    return replace(operation, warnings=warnings)
+
+
+def _warn_of_doubtful_starts(expected: Plan) -> tuple[Condition, ...]:
+    """Return a warning for each service whose new node has reported to lack something, such as its image."""
+    return tuple(Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
+
+
+def _warn_of_other_node(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
+    """Yield a warning if the service would move to the node, but not stay there."""
+    events = [event for event in expected.events if event.fields.get("sid") == sid]
+    if expected.nodes.get(sid) == node or not any(event.fields.get("target") == node for event in events):
+        return
+    if any(event.kind == "service_recovered" for event in events):
+        text = f"the node of {sid} is not online, so {sid} is recovered on {expected.nodes[sid]} instead"
+        yield Condition(WarningCode.RECOVERED_INSTEAD, sid, text)
+    else:
+        text = (
+            f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}, which is preferred; to change "
+            f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`"
+        )
+        yield Condition(WarningCode.WILL_NOT_STAY, sid, text)
+
+
+# ----------------------------------------------------------------------------------------------------- maintenance
+
+
+def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
+    """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+    from hacore.admin.api.status_reader import find_quorum_warnings
+
+    seen = read(cluster.store)
+    warnings = find_quorum_warnings(cluster.store, seen, node)
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        current = status_of(snapshot).disarm
+        if current is not None and not _is_queued(snapshot, "arm-ha"):
+            raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+        return f"enable-node-maintenance {node}"
+
+    operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    expected = plan_command(seen, f"enable-node-maintenance {node}")
+    for sid, reason in expected.stranded.items():
+        code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
+        warnings += (Condition(code, sid, f"{sid} {reason}"),)
+    return replace(operation, warnings=warnings + _warn_of_doubtful_starts(expected))
+
+
+def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
+    """Return a node to service; done when it is online. The services that were moved away then move back."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        require_member(snapshot, node)
+        return f"disable-node-maintenance {node}"
+
+    return queue_command(cluster, make_command, partial(goals.return_progress, node))
+
+
+def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+    """Release all watchdogs; done when work on the network can reset no node.
+
+    No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
+    Raises RefusedError if the cluster is disarmed in the other mode.
+    """
+    seen = read(cluster.store)
+    current = status_of(seen).disarm
+    if current is None or _is_queued(seen, "arm-ha"):
+        return queue_command(cluster, lambda _: f"disarm-ha {mode}", goals.disarm_progress)
+    if current.mode != mode:
+        raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
+    return Operation(cluster, goals.disarm_progress, TIMEOUT_ADVICE)
+
+
+def arm(cluster: StoreConnection) -> Operation:
+    """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
+    seen = read(cluster.store)
+    if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
+        return Operation(cluster, goals.arm_progress, TIMEOUT_ADVICE)
+    return queue_command(cluster, lambda _: "arm-ha", goals.arm_progress)
+
+
+def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
+    """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
+
+    The services start again when hacore starts on any node, or after ``cancel_shutdown``.
+
+    While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
+    StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
+    """
+    return _queue_with_retries(cluster, "shutdown-cluster", goals.shutdown_progress, timeout_s)
+
+
+def cancel_shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
+    """End a ``shutdown``, if there is one; done when the master has requested the starts. Retries as ``shutdown``."""
+    return _queue_with_retries(
+        cluster, "resume-cluster", lambda _: goals.Progress("the services may start again", True), timeout_s
+    )
+
+
+def _is_queued(snapshot: Snapshot, verb: str) -> bool:
+    return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)
+
+
+# --------------------------------------------------------------------------------------------------------- fencing
+
+
+def check_fencing(cluster: StoreConnection, node: str) -> list[str]:
+    """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
+    seen = read(cluster.store)
+    _require_fenceable(seen, node)
+    return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
+
+
+def fence(cluster: StoreConnection, node: str) -> Operation:
+    """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
+
+    def make_command(snapshot: Snapshot) -> str:
+        _require_fenceable(snapshot, node)
+        return f"fence {node}"
+
+    return queue_command(cluster, make_command, partial(goals.fencing_progress, node))
+
+
+def confirm_off(cluster: StoreConnection, node: str) -> Operation:
+    """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
+
+    If the node is still running, its services will run twice and may corrupt data.
+    """
+
+    def make_command(snapshot: Snapshot) -> str:
+        _require_fenceable(snapshot, node)
+        return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
+
+    return queue_command(cluster, make_command, partial(goals.recovery_progress, node))
+
+
+def _require_fenceable(snapshot: Snapshot, node: str) -> None:
+    require_member(snapshot, node)
+    if disarm := status_of(snapshot).disarm:
+        raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore arm`")

@@ -1,0 +1,69 @@
+"""The result of ``hacore history``: decisions with their reasons, events on nodes, and changes by operators."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hacore.admin.explain.wording import describe_entry, describe_gaps, format_time
+from hacore.core.errors import ArgumentError
+from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore.node.history.history_store import read_history
+from hacore.node.stores import Store
+
+
+@dataclass(frozen=True)
+class HistoryEntry:
+    """A decision of a master, an event on a node, or a change by an operator."""
+
+    time: str
+    """In UTC, by the clock of ``host``."""
+    at_s: float
+    """The same in seconds since 1970."""
+    host: str
+    """The node that has recorded the entry, or the host name of the operator's machine."""
+    user: str | None
+    """The operator's login name; None for the entries of daemons."""
+    event: str
+    services: list[str]
+    nodes: list[str]
+    """The nodes that the entry is about; for a move, the old and the new one."""
+    text: str
+
+
+@dataclass(frozen=True)
+class HistoryReport:
+    """The result of ``Cluster.history``."""
+
+    entries: list[HistoryEntry]
+    """The oldest first."""
+    omitted: int
+    """How many earlier entries exceed the limit."""
+    missing: list[str]
+    """Which entries of the requested time were dropped, because the history is bounded."""
+
+
+def report_history(store: Store, subject: str, since_s: float, limit: int | None) -> HistoryReport:
+    """See ``Cluster.history``."""
+    if limit is not None and limit < 1:
+        raise ArgumentError(f"limit is {limit}, but must be at least 1")
+    history = read_history(store)
+    found = [
+        entry
+        for entry in history.entries
+        if entry.at_s >= since_s and subject in {"", *entry.services, *_list_nodes(entry)}
+    ]
+    shown = found[-limit:] if limit else found
+    begin_s = shown[0].at_s if len(shown) < len(found) else since_s
+    missing = describe_gaps(history, begin_s, *history.dropped_until_s)
+    return HistoryReport([_publish(history, entry) for entry in shown], len(found) - len(shown), missing)
+
+
+def _publish(history: ClusterHistory, entry: Entry) -> HistoryEntry:
+    text, nodes = describe_entry(history, entry), _list_nodes(entry)
+    return HistoryEntry(
+        format_time(entry.at_s), entry.at_s, entry.host, entry.user or None, entry.event, entry.services, nodes, text
+    )
+
+
+def _list_nodes(entry: Entry) -> list[str]:
+    return [node for node in (entry.node, entry.about.get("moved_to")) if node]

@@ -1,0 +1,142 @@
+"""Creates a cluster, and the methods of ``Cluster`` that add, remove and replace its nodes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from hacore.admin.api.arguments import require_member
+from hacore.admin.api.store_access import StoreConnection, read, update
+from hacore.admin.explain.findings import Finding, refuse_failures
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATUS, Settings, check_node, members_of
+from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.manager.dry_run import check_node_can_leave
+from hacore.core.manager.node_lifecycle import MachineBoot, Registration
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
+from hacore.node.config.machine import load_config
+from hacore.node.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
+from hacore.node.history.history_store import record_command
+from hacore.node.runtime.joining import identify_machine, try_to_register
+
+
+class Membership(NamedTuple):
+    """The nodes of a cluster after a change, and warnings with the codes of ``hacore doctor``."""
+
+    nodes: list[str]
+    warnings: Sequence[Finding] = ()
+
+
+def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, float]) -> Membership:
+    """Create a cluster in the store that the directory's hacore.toml names. ``timing`` has changes to the defaults.
+
+    Raises InvalidInputError and StoreError. Raises RefusedError if the store has a cluster, if etcd is unprotected, or
+    if the timing is too short for corosync's timeouts.
+    """
+    from hacore.admin.api.store_checks import check_corosync, check_encryption
+
+    check_node_names(nodes)
+    warnings = refuse_failures(check_encryption(directory))
+    backend = load_config(directory).store
+    if isinstance(backend, PmxcfsBackend):
+        round_s = timing_of(Settings(timing={**backend.timing, **timing})).round_s
+        with suppress(CorosyncError):  # the check reports it
+            timing = {"election_s": read_timeouts().election_s(round_s), **timing}
+        planned = Settings(timing={**backend.timing, **timing})
+        warnings += refuse_failures(check_corosync(directory, planned, is_new=True))
+    if not create(directory, nodes, timing):
+        raise RefusedError(f"the store already has a cluster, with the nodes {', '.join(read_members(directory))}")
+    return Membership(list(nodes), warnings)
+
+
+def check_node_names(nodes: Sequence[str]) -> None:
+    """Raise InvalidInputError for an invalid or repeated name."""
+    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+
+
+def members(cluster: StoreConnection) -> list[str]:
+    """Return the names of the nodes."""
+    return members_of(read(cluster.store))
+
+
+def add_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
+    """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
+    from hacore.admin.api.store_checks import check_corosync
+
+    check_node(node)
+    warnings = refuse_failures(check_corosync(cluster.directory))
+
+    def change(snapshot: Snapshot) -> list[str]:
+        _refuse_pair(snapshot)
+        if node in members_of(snapshot):
+            raise RefusedError(f"{node} is already a node of this cluster")
+        return [*members_of(snapshot), node]
+
+    return Membership(update(cluster.store, MEMBERS, change, dry_run=dry_run), warnings)
+
+
+def remove_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
+    """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
+
+    Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
+    """
+    _refuse_pair(read(cluster.store))
+    if node not in (nodes := members(cluster)) and _remove_etcd_member(cluster.directory, node, dry_run=dry_run):
+        return Membership(nodes)
+
+    def change(snapshot: Snapshot) -> list[str]:
+        require_member(snapshot, node)
+        check_node_can_leave(snapshot, node)
+        return [member for member in members_of(snapshot) if member != node]
+
+    depends_on = (RESOURCES, RULES, STATUS, agent_lock_key(node))
+    nodes = update(cluster.store, MEMBERS, change, depends_on, dry_run=dry_run)
+    _remove_etcd_member(cluster.directory, node, dry_run=dry_run)
+    return Membership(nodes)
+
+
+def _remove_etcd_member(directory: Path, name: str, *, dry_run: bool) -> bool:
+    """Remove the etcd member with this name if it no longer runs, and return whether there was such a member."""
+    if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
+        return False
+    from hacore.node.config.credentials import is_authority_shared
+    from hacore.node.runtime.etcd_member import find_host, is_listening, load_backend, open_admin
+
+    if not is_authority_shared(directory):
+        return False
+    admin = open_admin(directory, load_backend(directory).endpoints)
+    for member in admin.list_members():
+        if member.name == name and not is_listening(find_host(member.peer_url)):
+            if not dry_run:
+                admin.remove(member.id)
+            return True
+    return False
+
+
+def _refuse_pair(snapshot: Snapshot) -> None:
+    if snapshot[PAIR_KEY].value:
+        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
+
+
+def check_member(cluster: StoreConnection, node: str) -> None:
+    """Raise NotFoundError unless the node belongs to the cluster."""
+    require_member(read(cluster.store), node)
+
+
+def replace_member(cluster: StoreConnection, node: str) -> MachineBoot:
+    """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
+
+    Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
+    running but cut off, its services will run twice and may corrupt data.
+    """
+    check_member(cluster, node)
+    registration = Registration(node, identify_machine(cluster.directory, node), is_confirmed=True)
+    while not try_to_register(cluster.directory, registration):
+        time.sleep(POLL_INTERVAL_S)
+    record_command(cluster.store, f"member replace {node}", node)
+    return registration.machine

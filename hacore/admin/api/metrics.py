@@ -1,0 +1,169 @@
+"""The metrics of the cluster and of this machine. Needs ``hacore[metrics]``."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.registry import Collector
+
+from hacore.admin.api.node_queries import ask_peers
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus
+from hacore.admin.explain.cluster_view import Samples, list_state_samples
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.node.config.machine import load_config
+from hacore.node.stores import StoreError
+from hacore.node.stores.etcd_admin import SpaceReport
+from hacore.node.watchdogs.watchdog_info import describe
+
+
+class Metric(NamedTuple):
+    """A metric's type, meaning and labels."""
+
+    kind: str
+    meaning: str
+    labels: str = ""
+
+
+METRICS = {
+    "hacore_store_up": Metric("gauge", "Whether the store answers this machine's reads."),
+    "hacore_node_up": Metric("gauge", "Whether hacore runs on this machine, and its CRM answers."),
+    "hacore_watchdog_armed": Metric("gauge", "Whether this machine's watchdog is armed."),
+    "hacore_peer_paths": Metric("gauge", "At how many addresses a node's CRM answers this machine.", "node"),
+    "hacore_lease_extenders": Metric("gauge", "How many nodes extend a node's lease instead of the store.", "node"),
+    "hacore_warning": Metric("gauge", "A current warning of `hacore status`.", "code subject"),
+    "hacore_master": Metric("gauge", "Whether this node is master, and renews the manager lock.", "node"),
+    "hacore_node_state": Metric("gauge", "The state of a node, as decided by the master.", "node state"),
+    "hacore_node_memory_limit_bytes": Metric("gauge", "How much memory a node's services may declare.", "node"),
+    "hacore_node_memory_declared_bytes": Metric("gauge", "How much its started services have declared.", "node"),
+    "hacore_node_check_passing": Metric("gauge", "Whether a node check passes on an online node.", "node check"),
+    "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
+    "hacore_services": Metric("gauge", "Number of services by state.", "state"),
+    "hacore_service_state": Metric("gauge", "The node and the state of a service.", "service node state"),
+    "hacore_service_running": Metric("gauge", "Whether a service in state started has been started.", "service"),
+    "hacore_service_health": Metric("gauge", "The health of a service whose checks run.", "service health"),
+    "hacore_service_monitored": Metric(
+        "gauge", "Whether the monitor and the health checks of a service in state started can be run.", "service"
+    ),
+    "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
+    "hacore_member_running": Metric("gauge", "Whether a member of a group in state started runs.", "service member"),
+    "hacore_member_exits_total": Metric("counter", "Failures of a group's member while others ran.", "service member"),
+    "hacore_second_copies_total": Metric(
+        "counter", "Second copies of a service that other nodes have found.", "service"
+    ),
+    "hacore_second_copy_running": Metric(
+        "gauge", "Whether a second copy that was found may still run.", "service node"
+    ),
+    "hacore_replica_current": Metric("gauge", "Whether a node's replica is recorded as current.", "replica node"),
+    "hacore_lock_token": Metric("gauge", "Grows when a lock is taken.", "lock"),
+    "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
+    "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
+    "hacore_refused_machines": Metric("gauge", "How many other machines have lately tried to run as a node.", "node"),
+    "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
+    "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
+    "hacore_certificate_expiry_timestamp_seconds": Metric(
+        "gauge", "When the certificate of an etcd member, or this machine's file, expires.", "certificate"
+    ),
+    "hacore_etcd_member_up": Metric("gauge", "Whether an etcd member answers, and reaches the leader.", "member"),
+    "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
+    "hacore_etcd_quota_bytes": Metric("gauge", "The size at which etcd rejects writes, if there is one.", "endpoint"),
+    "hacore_etcd_near_quota": Metric("gauge", "Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
+    "hacore_etcd_compaction_overdue": Metric("gauge", "Whether etcd's compaction seems to be off.", "endpoint"),
+    "hacore_etcd_space_alarm": Metric("gauge", "Whether etcd rejects writes because of the alarm NOSPACE."),
+}
+
+
+class ClusterCollector(Collector):
+    """A collector for prometheus_client. ``report`` gets the reasons why metrics are missing."""
+
+    def __init__(self, monitor: ClusterMonitor, report: Callable[[str], None]) -> None:
+        self._monitor, self._report = monitor, report
+
+    def collect(self) -> list[CounterMetricFamily | GaugeMetricFamily]:
+        """Read the metrics that have a value now. Raises ConfigError if hacore.toml is invalid."""
+        families: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
+        for name, (kind, meaning, labels) in METRICS.items():
+            family_type = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
+            families[name] = family_type(name, meaning, labels=labels.split())
+        for name, label_values, value in self._read_samples():
+            families[name].add_metric(label_values, value)
+        return [family for family in families.values() if family.samples]
+
+    def _read_samples(self) -> Samples:
+        yield from _machine_samples(self._monitor.directory)
+        try:
+            status, space = self._monitor.status(with_power=False), self._monitor.etcd_space()
+            health = self._monitor.etcd_health()
+        except StoreError as problem:
+            self._report(str(problem))
+            yield "hacore_store_up", [], False
+            return
+        yield "hacore_store_up", [], True
+        yield from _cluster_samples(status)
+        if not status.outdated:
+            yield from list_state_samples(status.nodes, status.services)
+        if health:
+            yield from _health_samples(health)
+        if space:
+            yield from _etcd_samples(space)
+            for reason in space.problems.values():
+                self._report(reason)
+
+
+def _machine_samples(directory: Path) -> Samples:
+    config, peers = load_config(directory), ask_peers(directory)
+    if config.node:  # not by the node's lock: a user that can test that lock can also keep the node from starting
+        yield "hacore_node_up", [], config.node in peers and bool(peers[config.node].addresses)
+    with suppress(OSError):
+        if config.watchdog.device and (active := describe(config.watchdog.find_path()).active) is not None:
+            yield "hacore_watchdog_armed", [], active
+    for node, peer in peers.items():
+        yield "hacore_peer_paths", [node], len(peer.addresses)
+        yield "hacore_lease_extenders", [node], len(peer.extended_by)
+
+
+def _health_samples(health: EtcdHealth) -> Samples:
+    for member in health.members:
+        yield "hacore_etcd_member_up", [member.name], not member.problem
+    for subject, expiry_s in health.expiry_s.items():
+        yield "hacore_certificate_expiry_timestamp_seconds", [subject], expiry_s
+
+
+def _etcd_samples(space: SpaceReport) -> Samples:
+    for url, member in space.members.items():
+        yield "hacore_etcd_size_bytes", [url], member.size_bytes
+        yield "hacore_etcd_near_quota", [url], member.is_near_quota()
+        yield "hacore_etcd_compaction_overdue", [url], member.is_compaction_overdue()
+        if member.quota_bytes:
+            yield "hacore_etcd_quota_bytes", [url], member.quota_bytes
+    if space.has_alarm is not None:
+        yield "hacore_etcd_space_alarm", [], space.has_alarm
+
+
+def _cluster_samples(status: ClusterStatus) -> Samples:
+    for name, node in status.nodes.items():
+        yield "hacore_master", [name], status.master.active and name == status.master.node
+        yield "hacore_lock_token", [f"agent/{name}"], node.lock.token
+        yield "hacore_heartbeat_revision", [name], node.heartbeat
+        yield "hacore_refused_machines", [name], len(node.refused_machines)
+    copies = Counter[str]()
+    for copy in status.second_copies:
+        copies[copy.service] += copy.count
+        yield "hacore_second_copy_running", [copy.service, copy.node], copy.may_run
+    for (name, holder), is_current in {(it.name, it.node): it.is_current for it in status.replicas}.items():
+        yield "hacore_replica_current", [name, holder], is_current
+    for sid, service in status.services.items():
+        yield "hacore_second_copies_total", [sid], copies[sid]  # also 0: increase() misses the first value of a series
+        yield "hacore_unexpected_exits_total", [sid], service.exits
+        for member in service.members:
+            yield "hacore_member_exits_total", [sid, member.id], member.exits
+    for code, subject in sorted({(warning.code, warning.subject) for warning in status.warnings}):
+        yield "hacore_warning", [code, subject], 1
+    yield "hacore_lock_token", ["manager"], status.master.token
+    yield "hacore_manager_lock_renewals", [], status.master.renewals
+    yield "hacore_commands_queued", [], len(status.commands)
+    yield "hacore_disarmed", [], status.disarm is not None

@@ -1,0 +1,199 @@
+"""Reaches the nodes directly: their CRMs by a ping, their fence devices, and the control socket of a local cluster."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from hacore.admin.api.store_access import StoreConnection, read
+from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
+from hacore.core.errors import HacoreError, NotFoundError
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import now_s
+from hacore.linux.unix_socket import Message, SocketClient, connect
+from hacore.node.config.directory import timing_of
+from hacore.node.config.machine import Config, ConfigError, load_config, state_path
+from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers, request_round
+from hacore.node.stores import Store
+
+OUTAGE_WARNING = (
+    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node without "
+    "the store kills its services unless all nodes that were online extend its lease, so do not stop any node; run "
+    "`hacore status` on another node, and `hacore doctor`"
+)
+PAIR_OUTAGE_WARNING = (
+    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node of a "
+    "pair keeps its services running without the store; run `systemctl status hacore-takeover` and `hacore doctor`"
+)
+
+
+class PeerStatus(Struct, frozen=True):
+    """The UDP ``port`` of a node's CRM, the ``addresses`` at which it answers, and the nodes that extend its lease."""
+
+    port: int
+    addresses: list[str]
+    extended_by: list[str]
+
+
+def get_outage_warning(directory: Path) -> str:
+    """Return what an outage of the store means for the services of this cluster."""
+    return PAIR_OUTAGE_WARNING if load_config(directory).is_pair else OUTAGE_WARNING
+
+
+def ask_peers(directory: Path, snapshot: Snapshot | None = None) -> dict[str, PeerStatus]:
+    """Ping all nodes, for up to half a second. Without a snapshot that has the key, this machine's copy is used."""
+    config = load_config(directory)
+    peers = _find_peers(directory, config, snapshot)
+    if config.is_local and not peers.is_local:  # an operator's machine, which is no node
+        return {}
+    reports = ping_peers(peers, config.node)
+    extenders = {node: [peer for peer in reports if node in reports[peer].extended] for node in reports}
+    return {
+        node: PeerStatus(peers.listeners[node].port, sorted(report.addresses), extenders[node])
+        for node, report in reports.items()
+    }
+
+
+def wake_crm(directory: Path, snapshot: Snapshot, node: str) -> None:
+    """Ask the node's CRM for a round. This needs only the key for pings, and has no effect without that key."""
+    with suppress(ConfigError, OSError):  # the next round comes anyway
+        config = load_config(directory)
+        request_round(_find_peers(directory, config, snapshot), config, node)
+
+
+def _find_peers(directory: Path, config: Config, snapshot: Snapshot | None) -> PeerDirectory:
+    peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
+    if not peers.keys.ping and config.node:
+        peers = PeerDirectory.load(state_path(directory, config.node) / MONITOR_DIRECTORY)
+    elif not peers.keys.ping:
+        copies = directory.glob(f"nodes/*/{MONITOR_DIRECTORY}/{COPY_NAME}")
+        newest = max(copies, key=lambda path: path.stat().st_mtime, default=None)
+        peers = PeerDirectory.load(newest.parent) if newest else PeerDirectory()
+    return peers
+
+
+class LocalClusterError(HacoreError):
+    """A request to the local cluster failed. The message gives the reason, for operators."""
+
+
+class ClusterNotRunningError(LocalClusterError):
+    """No local cluster runs in this directory."""
+
+
+def call_cluster(directory: Path, request: Message, timeout_s: float = 10.0) -> Message:
+    """Send a request, see :meth:`LocalCluster.control`, to the local cluster in ``directory``, and return its answer.
+
+    Raises ClusterNotRunningError if none runs there, LocalClusterError if it refuses or does not answer within
+    ``timeout_s``.
+    """
+    try:
+        client = SocketClient(connect(directory / "cluster.sock", timeout_s))
+    except OSError:
+        raise ClusterNotRunningError(
+            f"no local cluster runs in {directory}; start it with `hacore -C {directory} local up`"
+        ) from None
+    try:
+        client.send(request, timeout_s)
+        answer = client.receive(now_s() + timeout_s)
+    except OSError as problem:
+        raise LocalClusterError(f"the local cluster in {directory} does not answer: {problem}") from None
+    finally:
+        client.close()
+    if "error" in answer:
+        raise LocalClusterError(answer["error"])
+    return answer
+
+
+def read_power(directory: Path, timeout_s: float = 10.0) -> dict[str, str]:
+    """Return whether each node is "on" or "off". Raises LocalClusterError."""
+    machines = call_cluster(directory, {"do": "status"}, timeout_s)["nodes"]
+    return {node: machine["power"] for node, machine in machines.items()}
+
+
+def set_power(directory: Path, node: str, to: str) -> None:
+    """Switch a node "off" or "on", or "reset" it. Raises LocalClusterError."""
+    call_cluster(directory, {"do": "power", "node": node, "to": to})
+
+
+# --------------------------------------------------------------------------------------------------- fence devices
+
+QUERY_TIMEOUT_S = 20.0
+HEARTBEAT_POLL_S = 0.2
+VALIDATION_TIMEOUT_S = 20.0
+"""For an agent that only describes itself or checks its parameters: that takes a second on a busy machine."""
+
+
+class DeviceStatus(Struct, frozen=True):
+    """The answer of a fence device: its ``state`` is "on", "off" or "unknown". ``problem`` is empty if it works."""
+
+    level: int
+    agent: str
+    state: str
+    duration_s: float = field(name="s")
+    problem: str
+
+
+def list_agents() -> dict[str, str]:
+    """Return the fence agents on this machine, each with the reason why it cannot be used, or with ""."""
+    from hacore.node.fence_agents import find_agents
+
+    return find_agents(VALIDATION_TIMEOUT_S)
+
+
+def format_parameters(parameters: Mapping[str, Any]) -> str:
+    """Format the parameters of a device, given as JSON, as NAME=VALUE and NAME=file:FILE."""
+    texts = {name: value if isinstance(value, str) else f"file:{value['file']}" for name, value in parameters.items()}
+    return " ".join(f"{name}={text}" for name, text in texts.items())
+
+
+def get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:
+    """Return the fence devices of a node, by level. Raises NotFoundError if it has none."""
+    if node not in settings.fencing:
+        known = ", ".join(sorted(settings.fencing)) or "none"
+        raise NotFoundError(f"{node} has no fence devices; nodes with fence devices: {known}")
+    return settings.fencing[node]
+
+
+def query_fence_devices(cluster: StoreConnection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
+    """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError.
+
+    If one reports off, this also waits for a heartbeat that refutes it.
+    """
+    store = cluster.store
+    settings = settings_of(read(store))
+    devices = [(number, device) for number, level in enumerate(get_levels(settings, node), 1) for device in level]
+    with ThreadPoolExecutor(len(devices)) as pool:
+        answers = list(pool.map(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices))
+    if any(answer.state == "off" for answer in answers) and _has_heartbeat(store, node, timing_of(settings).offline_s):
+        problem = f"reports off, but {node} is running: check the device's address and plug"
+        return [replace(answer, problem=problem) if answer.state == "off" else answer for answer in answers]
+    return answers
+
+
+def _has_heartbeat(store: Store, node: str, within_s: float) -> bool:
+    """Return whether the node writes its heartbeat within this time, which it does while it is online."""
+    until_s, seen = now_s() + within_s, read(store)[heartbeat_key(node)].revision
+    while now_s() < until_s:
+        if read(store)[heartbeat_key(node)].revision != seen:
+            return True
+        time.sleep(HEARTBEAT_POLL_S)
+    return False
+
+
+def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> DeviceStatus:
+    from hacore.node.fence_agents import PowerError, query_status
+
+    begin_s, state, problem = now_s(), "unknown", ""
+    try:
+        state = query_status(dump(device), begin_s + timeout_s)
+    except PowerError as unknown:
+        problem = str(unknown)
+    return DeviceStatus(level, device.agent, state, round(now_s() - begin_s, 1), problem)

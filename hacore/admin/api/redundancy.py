@@ -1,0 +1,156 @@
+"""Checks without a cluster whether the services of a cluster file survive the failure of nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import combinations
+from pathlib import Path
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from hacore.admin.api.cluster_file import ClusterFileError, group_levels, locate, read_cluster_file
+from hacore.admin.api.configuration import Configuration, Revision, check_consistency, check_definitions, place
+from hacore.admin.api.edits import check_file
+from hacore.admin.api.store_access import describe_service
+from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
+from hacore.core.documents.schema import (
+    MEMBERS,
+    PAIR_SIZE,
+    STATIC_STATS,
+    Capacity,
+    Resource,
+    Settings,
+    StaticStats,
+    dump,
+    members_of,
+    parse_memory,
+    resources_of,
+)
+from hacore.core.manager.dry_run import find_shortages, plan, settle, with_documents
+from hacore.core.protocol.requests import Document, Snapshot
+
+NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
+NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
+NO_ROOM = "too little memory is free"
+ASSUMED_CPUS = 16
+"""Per node. The file does not state them, because they limit nothing."""
+
+
+@dataclass(frozen=True)
+class Loss:
+    """Services that do not run while these nodes are down, although they survive the failure of any part of them."""
+
+    nodes: tuple[str, ...]
+    services: tuple[str, ...]
+    reason: str
+
+
+@dataclass(frozen=True)
+class Redundancy:
+    """The result of :func:`check_redundancy`."""
+
+    services: tuple[str, ...]
+    """The services whose requested state is started. Only these are checked."""
+    store_members: tuple[str, ...]
+    losses: tuple[Loss, ...]
+    infeasible: Mapping[str, list[str]]
+    """Rules that the master would not follow, by id, and the reasons."""
+    is_store_assumed: bool
+    """Whether ``store_members`` are the nodes only because the file does not set them."""
+    is_pair_assumed: bool = False
+    """Whether either node is assumed to take over: the file has two, with fence devices, and no ``store_members``."""
+    unchecked_agents: tuple[str, ...] = ()
+    """The OCF agents that this machine lacks, so that their parameters were not checked."""
+
+    @property
+    def is_met(self) -> bool:
+        return not (self.losses or self.infeasible)
+
+
+def check_redundancy(
+    path: Path, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
+) -> Redundancy:
+    """Simulate the master for each set of up to ``node_count`` nodes or members of the store that fail at once.
+
+    Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
+    InvalidInputError and RefusedError as that would.
+    """
+    file = read_cluster_file(path)
+    if not file.nodes:
+        raise ClusterFileError(f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]')
+    if any(service.memory for service in file.services.values()) and not file.node_memory:
+        raise ClusterFileError(
+            f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
+        )
+    sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
+    empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
+    fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
+    settings = replace(convert(file.settings, Settings), fencing=fencing)
+    configuration = place(empty, Configuration(settings, file.services, file.rules))
+    check_file(empty, file, configuration)
+    check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), locate)
+    for sid, resource in file.services.items():
+        with locate("services", sid, "config"):
+            check_definitions(sid, resource)
+    start = settle(with_documents(empty, configuration.to_documents()), describe_service)
+    started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
+    store_members = tuple(file.nodes if file.store_members is None else file.store_members)
+    is_pair = file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= fencing.keys()
+    stopped = {sid for sid, resource in file.services.items() if sid not in started or resource.is_partly_stopped}
+    never = _add_waiting(file.rules, stopped, started) - stopped
+    losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
+    if waiting := tuple(find_shortages(start)):
+        losses.append(Loss((), waiting, NO_ROOM))
+    machines = dict.fromkeys((*file.nodes, *store_members))
+    for size in range(1, min(node_count, len(machines)) + 1):
+        for failed in combinations(machines, size):
+            on_progress(", ".join(failed))
+            known = {sid for loss in losses if {*loss.nodes} < {*failed} for sid in loss.services}
+            has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
+            has_store = has_quorum or (is_pair and size == 1)
+            outcomes = list(_simulate(start, failed)) if has_store else [(NO_QUORUM, {*started})]
+            for reason, down in outcomes:
+                if lost := tuple(sid for sid in started if sid in down and sid not in known):
+                    losses.append(Loss(failed, lost, reason))
+    infeasible = compile_rules(file.rules, file.nodes).infeasible
+    return Redundancy(
+        started,
+        store_members,
+        tuple(losses),
+        infeasible,
+        is_store_assumed=file.store_members is None,
+        is_pair_assumed=is_pair,
+        unchecked_agents=_list_missing_agents(file.services),
+    )
+
+
+def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:
+    from hacore.services import list_parts
+    from hacore.services.ocf import agent_id, is_agent_installed
+
+    parts = (part for sid, resource in services.items() for part in list_parts(sid, resource.config))
+    missing = {agent_id(*part) for part in parts if part.sid.startswith("ocf:") and not is_agent_installed(*part)}
+    return tuple(sorted(missing))
+
+
+def _simulate(start: Snapshot, failed: Collection[str]) -> Iterator[tuple[str, set[str]]]:
+    """Yield the services that do not run after these machines have failed, by reason."""
+    before = resources_of(start)
+    result = plan(start, lambda seen: seen, {*failed} & {*members_of(start)}, describe=describe_service)
+    unplaced = {sid for sid, node in result.nodes.items() if node in failed}
+    moved = {sid for sid, node in result.nodes.items() if node != before[sid].node}
+    yield NO_NODE, unplaced - result.shortages.keys()
+    yield NO_ROOM, unplaced & result.shortages.keys()
+    stopped = {event.fields["sid"] for event in result.events if event.fields.get("to") == "request_stop"}
+    yield NO_PREDECESSOR, _add_waiting(rules_of(start), unplaced, moved | stopped) - unplaced
+    if not result.converged:
+        yield NO_STABLE_NODE, moved
+
+
+def _add_waiting(rules: Rules, down: set[str], starting: Collection[str]) -> set[str]:
+    """Return ``down``, and those of ``starting`` that wait for these for ever. In a plan, every start succeeds."""
+    orders = [rule for rule in rules.values() if isinstance(rule, StartOrder) and rule.strict and not rule.disable]
+    waiting = {sid for rule in orders if not down.isdisjoint(rule.after) for sid in rule.resources if sid in starting}
+    return down if waiting <= down else _add_waiting(rules, down | waiting, starting)

@@ -1,0 +1,163 @@
+"""Repairs what no daemon may repair by itself: invalid documents, a damaged store, and outdated replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+
+from hacore.admin.api.arguments import check_arguments, require_member
+from hacore.admin.api.configuration import Configuration, Revision, check_rule_ids, check_rules_are_followed
+from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked, update
+from hacore.admin.explain.cluster_view import list_replicas
+from hacore.admin.explain.document_repair import (
+    NEVER_DELETED,
+    REMOVED,
+    check_document,
+    format_set_command,
+    get_part,
+    replace_part,
+)
+from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
+from hacore.core.documents.redaction import mask_document, refuse_masks
+from hacore.core.documents.rules import rules_of
+from hacore.core.documents.schema import DYNAMIC_STATS, NOT_RUNNING_STATES, RULES, STATIC_STATS, STATUS, status_of
+from hacore.core.documents.validation import DocumentFilter, type_of
+from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.core.manager.dry_run import check_change, with_documents
+from hacore.core.protocol.requests import JSON, Committed, Snapshot, Unavailable
+from hacore.linux.clock import time_of_day_s
+from hacore.node.config.machine import load_config, state_path
+from hacore.node.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
+from hacore.node.history.history_store import commit_change, record_command
+from hacore.node.stores import Store
+from hacore.node.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
+
+
+@check_arguments
+class Documents:
+    """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
+
+    Methods raise NotFoundError if there is no such document or part. Changes raise InvalidInputError if another part
+    would become invalid, and RefusedError if the other methods of the API would refuse the change, too. With
+    ``dry_run``, they make only these checks.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def list_keys(self) -> list[str]:
+        """Return the keys of all documents, sorted."""
+        return sorted(read_unchecked(self._store).documents)
+
+    def read(self, key: str, path: tuple[str, ...] = (), *, secrets: bool = False) -> JSON:
+        """Return a document or a part of it. Without ``secrets``, passwords and environment variables are masked."""
+        document = _get_document(read_unchecked(self._store), key)
+        return get_part(document if secrets else mask_document(key, document), path)
+
+    def delete(self, key: str, path: tuple[str, ...] = (), *, dry_run: bool = False) -> None:
+        """Delete a document or a part of it."""
+        self.replace(key, path, REMOVED, dry_run=dry_run)
+
+    def replace(self, key: str, path: tuple[str, ...], value: JSON, *, dry_run: bool = False) -> None:
+        """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
+        if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
+            raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
+        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
+        if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
+            raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
+        refuse_masks(value, key, *path)
+        seen = read_unchecked(self._store)
+        if key in {STATIC_STATS, DYNAMIC_STATS} and seen[key].revision == 0 and value is not REMOVED:
+            document: JSON = {}
+        else:
+            document = _get_document(seen, key)
+        new = replace_part(document, path, value)
+        invalid_before = check_document(key, document)
+        if found := [part for part in check_document(key, new) if part not in invalid_before]:
+            raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
+        if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
+            before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
+            check_change(before, after, describe_service)
+            if key == RULES:
+                old = Configuration.from_snapshot(before)
+                revision = Revision(before, old, old._replace(rules=rules_of(after)))
+                check_rule_ids(revision)
+                check_rules_are_followed(revision)
+        if dry_run:
+            return
+        answer = commit_change(self._store, seen, {key: new})
+        if isinstance(answer, Unavailable):
+            raise StoreUnavailableError(
+                f"the store did not answer: {answer.reason}; see `hacore document show {key}`; {OUTAGE_ADVICE}"
+            )
+        if not isinstance(answer, Committed):
+            raise StoreUnavailableError(f"'{key}' was changed meanwhile; nothing was changed, try again")
+
+
+def _get_document(snapshot: Snapshot, key: str) -> JSON:
+    if snapshot[key].revision == 0:
+        raise NotFoundError(f"there is no document {key}; run `hacore document show` for a list")
+    return snapshot[key].value
+
+
+@dataclass(frozen=True)
+class StoreRepair:
+    """A directory that was repaired, the revision that was kept, and where the damaged files are saved."""
+
+    path: str
+    revision: int
+    copy: str
+
+
+def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair]:
+    """Repair the store and its history, as far as they are damaged. ``off``: nodes that are switched off.
+
+    Raises RefusedError if another node cannot be reached, because only that node may have the newest state.
+    """
+    config = load_config(directory)
+    if not isinstance(config.store, PmxcfsBackend):
+        raise RefusedError("only a store on pmxcfs is repaired in this way; run `hacore doctor`")
+    path, repairs = Path(config.store.path), []
+    if absent := sorted({*PmxcfsStore.read_process_group(path, MAKE_TIMEOUT_S).absent}.difference(off)):
+        raise RefusedError(
+            f"pmxcfs is stopped or unreachable on {', '.join(absent)}, where services may run; start it there, or "
+            f"switch the node off and add `--off {absent[0]}`"
+        )
+    for part in (path, path / HISTORY_DIRECTORY):
+        copy = state_path(directory, config.node) / f"damaged-{part.name}-{time_of_day_s():.0f}.zip"
+        if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
+            repairs.append(StoreRepair(str(part), revision, str(copy)))
+    return repairs
+
+
+def accept_loss(cluster: StoreConnection, name: str, node: str) -> None:
+    """Declare the outdated replica of ``name`` on ``node`` as the only current one. The writes it has missed are lost.
+
+    Raises RefusedError if the node has no replica or a current one, or if another node may be using the data.
+    """
+
+    def change(snapshot: Snapshot) -> ReplicaRecord:
+        require_member(snapshot, node)
+        if (current := read_current(snapshot, name)) is None:
+            raise NotFoundError(f"there is no record of replicas of {name}; see `hacore status`")
+        if node in current:
+            raise RefusedError(f"the replica of {name} on {node} is current already; see `hacore status`")
+        replicas = [replica for replica in list_replicas(snapshot) if replica.name == name]
+        if current and not any(name in names for names in status_of(snapshot).replicas.values()):
+            raise RefusedError(
+                f"no service uses {name}, so another node may be primary unnoticed; add the service first"
+            )
+        if replicas and node not in {replica.node for replica in replicas}:
+            raise RefusedError(f"{node} has no replica of {name}; see `hacore status`")
+        for other in (replica for replica in replicas if replica.node != node):
+            record = status_of(snapshot).services.get(other.service)
+            if record and record.state not in NOT_RUNNING_STATES and record.node != node:
+                advice = f"wait until {record.node} is fenced, or run `hacore stop {other.service}`"
+                raise RefusedError(f"{other.service} may still run on {record.node}; {advice}")
+            if other.device and other.device.is_primary:
+                raise RefusedError(f"{other.node} is still primary for {name}; demote it first")
+        return ReplicaRecord([node])
+
+    update(cluster.store, record_key(name), change, (STATUS,))
+    record_command(cluster.store, f"replica accept-loss {name} {node}", node)

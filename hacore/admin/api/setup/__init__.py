@@ -1,0 +1,199 @@
+"""Sets up an empty machine: as the first node of a cluster, as a further node, or as a witness.
+
+This module has the steps that ``hacore create`` and ``hacore join`` share, besides those of its etcd member.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+
+from hacore.admin.api.doctor import run_checks
+from hacore.admin.api.notifications import URLS_FILE
+from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.findings import Finding, FindingCode
+from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
+from hacore.core.errors import OperationFailedError, RefusedError, StoreError
+from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.linux.clock import time_of_day_s
+from hacore.linux.file_access import make_private_directory, replace_file, replace_private
+from hacore.linux.systemd_units import has_unit, is_active, run_program, start_unit
+from hacore.node.config.directory import POLL_INTERVAL_S
+from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.config.template import format_config, write_config
+from hacore.node.runtime.lease_messages import listener_key
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
+from hacore.services.execution import wait_until
+
+MODULE_FILE = Path("/etc/systemd/system/hacore.service.d/watchdog.conf")
+MODULE_SETTINGS = """\
+# Written by hacore. /etc/modules-load.d would skip a module that the distribution has blacklisted.
+[Service]
+ExecStartPre=-modprobe {module}
+"""
+
+
+def check_system(directory: Path) -> None:
+    """Raise RefusedError unless this process can set up the units."""
+    if os.geteuid() != 0:
+        raise RefusedError("setting up a machine needs root; run this with sudo")
+    if directory.resolve() != SYSTEM_DIRECTORY.resolve():
+        raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
+    if not has_unit("hacore"):
+        raise RefusedError("systemd has no hacore.service; install it as docs/deploy.md shows")
+
+
+def load_watchdog_module() -> str:
+    """Load the best module that gives this machine a watchdog, now and at each start of hacore, and return its name.
+
+    Returns "" if the machine has a hardware watchdog already, or if no module helps, which the doctor then reports.
+    """
+    if (watchdog := _find_trusted_watchdog()) and (MODULE_FILE.exists() or not watchdog.is_softdog):
+        return ""
+    MODULE_FILE.parent.mkdir(parents=True, exist_ok=True)
+    for module in watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT):
+        replace_file(MODULE_FILE, MODULE_SETTINGS.format(module=module).encode(), 0o644)  # first: we may be interrupted
+        watchdog = _find_trusted_watchdog() if run_program("modprobe", module) else None
+        if watchdog and (module == "softdog" or not watchdog.is_softdog):
+            return module
+    MODULE_FILE.unlink()
+    return ""
+
+
+def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
+    watchdog = choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))
+    return watchdog if watchdog and is_trusted(watchdog) else None
+
+
+Report: TypeAlias = Callable[[str], object]
+
+START_TIMEOUT_S = 120.0
+FAULT_TOLERANT_ETCD_MEMBERS = 3
+"""The fewest members of etcd that keep their quorum without one of them."""
+ABOUT_OTHER_MACHINES = {
+    FindingCode.ETCD_MEMBER_DOWN,
+    FindingCode.PEERS_NO_ADDRESS,
+    FindingCode.ETCD_SINGLE_MEMBER,
+    FindingCode.AUTHORITY_SINGLE_COPY,
+}
+"""Warnings that are expected until all machines have joined."""
+
+
+class Setup(NamedTuple):
+    """A machine that has been set up. A witness has no ``node``; an existing store has no ``etcd_members``."""
+
+    node: str | None
+    etcd_members: list[str]
+    warnings: list[Finding]
+    is_pair: bool = False
+
+    @property
+    def lacks_machines(self) -> bool:
+        """Whether more machines must join before the store survives the loss of one."""
+        needed = PAIR_SIZE if self.is_pair else FAULT_TOLERANT_ETCD_MEMBERS
+        return 0 < len(self.etcd_members) < needed
+
+
+class CommonSettings(msgspec.Struct, frozen=True):
+    """What all machines need besides the store and the certificates. Invitations and backups have it."""
+
+    is_pair: bool = False
+    notify: str = ""
+    secrets: dict[str, bytes] = {}
+    """The content of files, by their paths in the cluster's directory."""
+
+    def __post_init__(self) -> None:
+        if any(Path(name).is_absolute() or ".." in Path(name).parts for name in self.secrets):
+            raise ValueError("it has a file outside the cluster's directory")
+
+    @classmethod
+    def read(cls, directory: Path, snapshot: Snapshot) -> CommonSettings:
+        """Return this machine's settings, with the secrets that are in use and in ``directory``."""
+        config, home = load_config(directory), directory.absolute()
+        used = (home / URLS_FILE, *list_secret_files(snapshot))
+        own = (path for path in used if path.is_relative_to(home) and path.is_file())
+        return cls(config.is_pair, config.notify, {str(path.relative_to(home)): path.read_bytes() for path in own})
+
+    def install(self, directory: Path, node: str, endpoints: Sequence[str]) -> None:
+        """Write the secrets and a node's hacore.toml, as far as they do not exist."""
+        for name, content in self.secrets.items():
+            if not (path := directory / name).exists():
+                make_private_directory(path.parent)
+                replace_private(path, content)
+        if not (directory / CONFIG_NAME).exists():
+            text = format_config(directory, node=node, endpoints=endpoints, notify=self.notify, is_pair=self.is_pair)
+            write_config(directory, text)
+
+
+def list_secret_files(snapshot: Snapshot) -> list[Path]:
+    """Return the files from which services and fence devices read secrets."""
+
+    def find(value: JSON) -> Iterator[Path]:
+        match value:
+            case {"file": str(path)} if len(value) == 1:
+                yield Path(os.path.normpath(path))
+            case dict():
+                yield from find([*value.values()])
+            case list():
+                yield from chain.from_iterable(map(find, value))
+
+    return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value])})
+
+
+def read_origin(directory: Path) -> str:
+    """Return the command that has set this machine up, which alone may be repeated; "" for `hacore create`."""
+    path = directory / "origin"
+    return path.read_text() if path.exists() else ""
+
+
+def write_origin(directory: Path, origin: str) -> None:
+    replace_private(directory / "origin", origin.encode())
+
+
+def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setup:
+    """Start this machine's node, and wait until it is online. Raises RefusedError if a check of the doctor fails."""
+    config = load_config(directory)
+    if config.watchdog.device == "auto" and not is_active("hacore") and (module := load_watchdog_module()):
+        report(f"loaded the watchdog's kernel module {module}")
+    if config.is_pair:
+        start_unit("hacore-takeover")
+    report("running the doctor")
+    if failures := [f"{found.text}; {found.fix}" for found in run_checks(directory) if found.level == "fail"]:
+        raise RefusedError(f"{'. '.join(failures)}. Then repeat this command")
+    start_daemons(directory, report)
+    return summarise(directory, etcd_members)
+
+
+def start_daemons(directory: Path, report: Report) -> None:
+    """Start this machine's node without any checks, and wait until it is online. Raises OperationFailedError."""
+    config = load_config(directory)
+    report("starting hacore")
+    start_unit("hacore")
+    if not wait_until(lambda: has_joined(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
+        raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
+
+
+def summarise(directory: Path, etcd_members: list[str]) -> Setup:
+    """Return the result for this machine, with the findings of the doctor."""
+    config = load_config(directory)
+    is_incomplete = isinstance(config.store, EtcdBackend) and len(etcd_members) < len(config.store.endpoints)
+    expected = ABOUT_OTHER_MACHINES if is_incomplete else set()
+    warnings = [found for found in run_checks(directory) if found.level != "ok" and found.code not in expected]
+    return Setup(config.node or None, sorted(etcd_members), warnings, config.is_pair)
+
+
+def has_joined(directory: Path, node: str) -> bool:
+    """Whether the node is online, and its CRM has published the addresses that the doctor checks."""
+    with suppress(StoreError), connect_store(directory) as store:
+        snapshot = read(store)
+        return ClusterView(snapshot, time_of_day_s()).is_online(node) and snapshot[listener_key(node)].revision > 0
+    return False

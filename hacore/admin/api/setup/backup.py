@@ -1,0 +1,175 @@
+"""``hacore backup`` and ``hacore restore``: the configuration of a cluster in one file, and a new cluster from that.
+
+A backup has no locks, records of services or certificates. So a restored cluster relies on no old state, searches for
+each service before it starts it, and has a new authority, which shuts the old machines out.
+
+The file is a line with ``MAGIC``, the number of the format and the SHA-256 of the rest, followed by JSON.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from hacore.admin.api.setup import CommonSettings, Report, Setup, list_secret_files, read_origin, start_node
+from hacore.admin.api.setup.create import start_first_member
+from hacore.admin.api.setup.recover import refuse_answers
+from hacore.admin.api.status_reader import read_health
+from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.core.daemons.takeover import distrust_replicas
+from hacore.core.documents.schema import (
+    MEMBERS,
+    PAIR_KEY,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATIC_STATS,
+    members_of,
+    resources_of,
+)
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
+from hacore.core.protocol.requests import Committed, Snapshot
+from hacore.linux.clock import time_of_day_s
+from hacore.linux.file_access import replace_private, sync_directory
+from hacore.node.config.directory import read_settings
+from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.history.history_store import record_command
+from hacore.node.runtime.etcd_member import ask_for_members, find_host, has_etcd_data, read_own_address
+from hacore.node.runtime.lease_messages import PeerDirectory
+
+MAGIC, FORMAT = b"hacore-backup", b"1"
+SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, PAIR_KEY)
+
+
+class Backup(msgspec.Struct, frozen=True):
+    """The content of a backup. It has passwords."""
+
+    made_at: datetime
+    nodes: list[str]
+    addresses: dict[str, str]
+    """Of the etcd members, by node or witness."""
+    peers: PeerDirectory
+    """For checking that the old nodes are silent."""
+    common: CommonSettings
+    documents: dict[str, Any]
+
+
+class SavedBackup(NamedTuple):
+    """What a backup has, and the files of secrets that it lacks because they are not in the cluster's directory."""
+
+    nodes: list[str]
+    services: list[str]
+    missing_files: list[str]
+
+
+def save_backup(directory: Path, path: Path) -> SavedBackup:
+    """Write a backup that only this user may read. Raises StoreError and OSError.
+
+    Raises RefusedError if the configuration is invalid, or if ``path`` is another file than a backup.
+    """
+    if path.exists() and not _is_backup(path):
+        raise RefusedError(f"{path} is no backup, and was not replaced; choose another name")
+    with connect_store(directory) as store:
+        snapshot, health = read_unchecked(store), read_health(store)
+    valid = _require_valid(snapshot)
+    peers, common = PeerDirectory.of(snapshot), CommonSettings.read(directory, valid)
+    addresses = _find_planned_addresses(directory, peers)
+    if health:
+        addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
+    documents = {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
+    made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
+    backup = Backup(made_at, members_of(valid), addresses, peers.for_pings(), common, documents)
+    content = msgspec.json.encode(backup)
+    replace_private(path, _format_heading(content) + b"\n" + content)
+    sync_directory(path.parent)
+    saved = {directory.absolute() / name for name in common.secrets}
+    missing = [str(file) for file in list_secret_files(valid) if file not in saved]
+    return SavedBackup(backup.nodes, sorted(resources_of(valid)), missing)
+
+
+def _require_valid(snapshot: Snapshot) -> Snapshot:
+    """Return the valid documents. Raises RefusedError if a backup of them must not replace a good one."""
+    documents = DocumentFilter()
+    valid = documents.apply(snapshot)
+    for part in documents.invalid_parts:
+        if part.key in {MEMBERS, *SAVED_KEYS}:
+            raise RefusedError(f"no backup was written: {part}; see `hacore status`")
+    if not members_of(valid):
+        raise RefusedError("no backup was written, because the store has no cluster; see `hacore doctor`")
+    return valid
+
+
+def _find_planned_addresses(directory: Path, peers: PeerDirectory) -> dict[str, str]:
+    """Return the endpoints of hacore.toml by node. etcd does not list those that a recovery has removed."""
+    backend = load_config(directory).store
+    hosts = {*map(find_host, backend.endpoints)} if isinstance(backend, EtcdBackend) else set()
+    return {node: host for node, listener in peers.listeners.items() for host in listener.addresses if host in hosts}
+
+
+def _format_heading(content: bytes) -> bytes:
+    return b" ".join([MAGIC, FORMAT, sha256(content).hexdigest().encode()])
+
+
+def _is_backup(path: Path) -> bool:
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(len(MAGIC)) == MAGIC
+
+
+def read_backup(path: Path) -> Backup:
+    """Return the content of a backup. Raises InvalidInputError for a damaged or foreign file, and OSError."""
+    if not _is_backup(path):
+        raise InvalidInputError(f"{path} is no file of `hacore backup`; nothing was changed")
+    heading, _, content = path.read_bytes().partition(b"\n")
+    if heading.split()[1:2] != [FORMAT]:
+        raise InvalidInputError(f"{path} has an unknown format; install the version of hacore that has made it")
+    if heading != _format_heading(content):
+        raise InvalidInputError(f"{path} is damaged: its checksum is wrong; use another backup")
+    try:
+        return msgspec.json.decode(content, type=Backup)
+    except msgspec.DecodeError as problem:
+        raise InvalidInputError(f"{path} is damaged: {problem}; use another backup") from None
+
+
+def restore_backup(
+    directory: Path, backup: Backup, addresses: Mapping[str, str] = {}, report: Report = lambda _: None
+) -> Setup:
+    """Set this empty machine up as the first node of a new cluster, with the configuration of the backup. Needs root.
+
+    The call confirms that all old machines are off; otherwise services run twice. ``addresses`` has those that differ
+    now, by node. Raises the errors of ``create_first_node``, and can be repeated like that.
+    """
+    if unknown := sorted(addresses.keys() - {*backup.nodes}):
+        raise NotFoundError(f"the backup has no node {unknown[0]}; its nodes: {', '.join(backup.nodes)}")
+    origin = f"restore {backup.made_at.isoformat()}"
+    is_repeated = read_origin(directory) == origin
+    if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
+        raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
+    joined = ask_for_members(read_own_address()) if is_repeated and has_etcd_data() else []
+    refuse_answers({*backup.addresses.values()} - {find_host(member.peer_url) for member in joined}, backup.peers)
+    planned = {name: address for name, address in {**backup.addresses, **addresses}.items() if name in backup.nodes}
+    voters = start_first_member(directory, planned, backup.common, origin, report)
+    write_documents(directory, backup)
+    if read_settings(directory).fencing:
+        report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
+    return start_node(directory, voters, report)
+
+
+def write_documents(directory: Path, backup: Backup) -> None:
+    """Write the documents of the backup, unless the store has a cluster. Raises StoreError."""
+    with connect_store(directory) as store:
+        if read_unchecked(store)[MEMBERS].revision:
+            return
+        # The members come last, because no node starts without them. One transaction might be too large for etcd.
+        for key, value in {**backup.documents, MEMBERS: backup.nodes}.items():
+            if not isinstance(store.transact({MEMBERS: 0}, {key: value}), Committed):
+                raise StoreUnavailableError(f"the store has not confirmed the write of {key}; try again")
+        record_command(store, f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC", "")

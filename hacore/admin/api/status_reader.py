@@ -1,0 +1,316 @@
+"""The status of a cluster, read from the store, the peers and etcd's members: once, or again and again."""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, NoReturn
+from urllib.parse import urlsplit
+
+from msgspec import Struct, to_builtins
+
+from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power, wake_crm
+from hacore.admin.api.store_access import describe_service, open_as_operator, read_unchecked
+from hacore.admin.api.timing import TimingReport
+from hacore.admin.explain.cluster_view import (
+    ClusterView,
+    InvalidDocument,
+    LocalPower,
+    MasterStatus,
+    NodeStatus,
+    ReplicaStatus,
+    SecondCopy,
+    ServiceStatus,
+    timing_or_default,
+)
+from hacore.admin.explain.conditions import Condition, Severity, WarningCode, find_conditions, find_etcd_conditions
+from hacore.core.documents.schema import PAIR_KEY, Command, Disarm, Refusal, settings_of, status_of
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.protocol.durations import TimingError
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+from hacore.node.config.machine import load_config
+from hacore.node.config.store_backends import EtcdBackend, SqliteBackend
+from hacore.node.history.cluster_history import ClusterHistory
+from hacore.node.history.history_store import read_history
+from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
+from hacore.node.stores import Store, StoreError
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import SpaceReport
+from hacore.node.stores.relay import RelayedStore, serve_client
+
+
+class ClusterStatus(Struct, frozen=True):
+    """The cluster at one revision of its store. Check ``outdated`` before you rely on a state."""
+
+    revision: int
+    local_cluster: LocalPower | None
+    """None for a local cluster that is not running."""
+    master: MasterStatus
+    nodes: dict[str, NodeStatus]
+    services: dict[str, ServiceStatus]
+    second_copies: list[SecondCopy]
+    commands: list[Command]
+    """The commands that no master has processed yet."""
+    refusals: list[Refusal]
+    disarm: Disarm | None
+    shutdown: bool
+    """Whether all services are stopped by `hacore shutdown`."""
+    infeasible_rules: dict[str, list[str]]
+    """By rule: why it is not followed."""
+    invalid: list[InvalidDocument]
+    replicas: list[ReplicaStatus] = []
+    warnings: list[Condition] = []
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether there is anything to manage. Otherwise no master is elected."""
+        return bool(self.services or self.commands or self.disarm)
+
+    @property
+    def outdated(self) -> list[Condition]:
+        """Why the states of nodes and services are only the last known ones; empty if they are current."""
+        return [warning for warning in self.warnings if warning.code.severity is Severity.OUTDATED]
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the JSON form, in which ``warnings`` has the texts and ``warning_details`` also the codes."""
+        return {
+            **to_builtins(self),
+            "outdated": [warning.text for warning in self.outdated],
+            "warnings": [warning.text for warning in self.warnings],
+            "warning_details": to_builtins(self.warnings),
+        }
+
+
+def build_status(view: ClusterView) -> ClusterStatus:
+    """Return the status, with those conditions that are warnings."""
+    return ClusterStatus(
+        revision=view.snapshot.revision,
+        local_cluster=view.local_cluster,
+        master=view.master,
+        nodes=view.nodes,
+        services=view.services,
+        second_copies=view.second_copies,
+        commands=view.commands,
+        refusals=view.manager.refusals,
+        disarm=view.manager.disarm,
+        shutdown=view.manager.shutdown,
+        infeasible_rules=dict(view.rules.infeasible),
+        invalid=view.invalid,
+        replicas=view.replicas,
+        warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
+    )
+
+
+def read_health(store: Store) -> EtcdHealth | None:
+    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
+    return store.read_health() if isinstance(store, EtcdStore | RelayedStore) else None
+
+
+def diagnose_outage(directory: Path) -> list[Condition]:
+    """Return what is wrong with etcd's members, for a store that does not answer; nothing for other stores."""
+    with suppress(StoreError), closing(open_as_operator(directory)) as store:
+        if isinstance(store, EtcdStore):
+            return list(find_etcd_conditions(store.probe_endpoints(), is_pair=load_config(directory).is_pair))
+    return []
+
+
+def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
+    """Return a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow.
+
+    A member is on that machine if it has the node's name, or one of its addresses.
+    """
+    health, listener = read_health(store), PeerDirectory.of(snapshot).listeners.get(node)
+    addresses = {*listener.addresses} - {LOOPBACK} if listener else set()
+    members = health.members if health else ()
+    own = {member.name for member in members if member.name == node or urlsplit(member.url).hostname in addresses}
+    if not health or not health.has_quorum_without(()) or health.has_quorum_without(own):
+        return ()
+    if snapshot[PAIR_KEY].value:
+        return _find_takeover_warnings(snapshot, health, node)
+    down = ", ".join(member.name for member in members if member.problem)
+    cause = (
+        f"its member {down} fails its check from this machine" if down else f"it has only {len(members)} of 3 members"
+    )
+    effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
+    text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
+    return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
+
+
+def _find_takeover_warnings(snapshot: Snapshot, health: EtcdHealth, node: str) -> tuple[Condition, ...]:
+    """Return a warning if the other machine of a pair could not take over from ``node``."""
+    if len(health.members) == 1:
+        cause = "the other machine has no voting member"
+    elif not settings_of(snapshot).fencing.get(node):
+        cause = f"a takeover needs a fence device for {node}"
+    elif status_of(snapshot).disarm:
+        cause = "there is no takeover while the cluster is disarmed"
+    else:
+        return ()
+    text = f"etcd needs {node} for its quorum, because {cause}; without {node} nothing is recovered"
+    return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
+
+
+FIRST_PAUSE_S = 0.01
+"""The pause between reads begins with this, and doubles up to POLL_INTERVAL_S."""
+POLL_INTERVAL_S = 0.1
+MAX_WATCH_GAP_S = 3.0
+"""After a longer time without reads, a changed manager lock does not show that the master is still active."""
+HEALTH_INTERVAL_S = 10.0
+"""How often etcd's members are asked, because one that is down delays the status."""
+
+
+class StatusReader:
+    """Reads the status. The owner of the manager lock may be dead, so the reader observes the lock's renewals."""
+
+    def __init__(self, directory: Path, store: Store) -> None:
+        self._directory, self._store = directory, store
+        self._tracker, self._documents = ChangeTracker(), DocumentFilter()
+        self._read_s = self._health_due_s = 0.0
+        self._health: EtcdHealth | None = None
+
+    def read(self, *, with_power: bool = True) -> ClusterStatus:
+        """Return the status. Without ``with_power``, a local cluster is treated like a real one. Raises StoreError."""
+        return build_status(self.read_view(with_power=with_power))
+
+    def read_view(self, *, with_power: bool = True) -> ClusterView:
+        """Return the documents, and what the peers and etcd's members report. Raises StoreError."""
+        view = self.read_documents(self._read_power() if with_power else LocalPower({}))
+        # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
+        needs_pings = view.local_cluster is not None and view.silent_lock_holders
+        peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
+        extenders = {node: peer.extended_by for node, peer in peers.items()}
+        return replace(view, extenders=extenders, etcd=self.read_health())
+
+    def read_health(self) -> EtcdHealth | None:
+        """Return the health of etcd, at most HEALTH_INTERVAL_S older than the last status; None for other stores."""
+        if self._read_s >= self._health_due_s:
+            self._health, self._health_due_s = read_health(self._store), self._read_s + HEALTH_INTERVAL_S
+        return self._health
+
+    def read_documents(self, local: LocalPower | None) -> ClusterView:
+        """Return the view of the documents alone, and whether a master is active. Raises StoreError."""
+        unchecked, has_master = self._watch_master() if local else (read_unchecked(self._store), False)
+        return ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service)
+
+    def _read_power(self) -> LocalPower | None:
+        try:
+            return LocalPower(read_power(self._directory, timeout_s=1.0))
+        except ClusterNotRunningError:
+            return None if isinstance(load_config(self._directory).store, SqliteBackend) else LocalPower({})
+        except LocalClusterError:
+            return LocalPower({})
+
+    def _watch_master(self) -> tuple[Snapshot, bool]:
+        """Return all documents, and whether a master is active. Waits for a renewal, at most for ``offline_s``."""
+        if now_s() - self._read_s > MAX_WATCH_GAP_S:
+            self._tracker = ChangeTracker()
+        pause_s = 0.0
+        while True:
+            snapshot, self._read_s = read_unchecked(self._store), now_s()
+            self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
+            limit_s = timing_or_default(self._documents.apply(snapshot)).offline_s
+            if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
+                return snapshot, False
+            if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):
+                return snapshot, True
+            if self._tracker.unchanged_s(MANAGER_LOCK_KEY, self._read_s) >= limit_s:
+                return snapshot, False
+            # The answer to a ping would only show that a thread runs. A renewal shows that rounds reach the store.
+            wake_crm(self._directory, snapshot, master)
+            pause_s = min(max(FIRST_PAUSE_S, 2 * pause_s), POLL_INTERVAL_S)
+            time.sleep(pause_s)
+
+
+RELAY_VARIABLE = "HACORE_RELAY"
+
+
+def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
+    """Read the store for each monitor that connects to ``listener``."""
+    listener.setblocking(True)
+    while True:
+        arguments = listener.accept()[0], partial(_open_for_reading, directory)
+        threading.Thread(target=serve_client, args=arguments, daemon=True).start()
+
+
+def _open_for_reading(directory: Path) -> Store:
+    backend = load_config(directory).store
+    if isinstance(backend, EtcdBackend):
+        return backend.for_metrics().open(directory, OPERATOR_TIMEOUT_S)
+    return open_as_operator(directory)
+
+
+class ClusterMonitor:
+    """Reads a cluster through the relay that HACORE_RELAY names, or else as etcd's user for metrics, if there is one.
+
+    Use it from one thread.
+
+    The connection is opened on first use and kept, because a new one costs etcd a login. Reads raise ConfigError and
+    StoreError; the next read then loads hacore.toml again, which may have been corrected.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._exits = ExitStack()
+        self._connection: tuple[Store, StatusReader] | None = None
+
+    def status(self, *, with_power: bool = True) -> ClusterStatus:
+        """Return the same as ``Cluster.status``. Without ``with_power``, a local cluster is treated like a real one."""
+        with self._connect() as (_, reader):
+            return reader.read(with_power=with_power)
+
+    def timing(self) -> TimingReport | None:
+        """Return the configured timing; None if it is invalid, of which the status warns."""
+        with self._connect() as (store, _):
+            settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
+        try:
+            return TimingReport.of(settings.timing)
+        except TimingError:
+            return None
+
+    def history(self) -> ClusterHistory:
+        """Return the cluster's history."""
+        with self._connect() as (store, _):
+            return read_history(store)
+
+    def view(self) -> ClusterView:
+        """Return what the status is built from."""
+        with self._connect() as (_, reader):
+            return reader.read_view()
+
+    def etcd_space(self) -> SpaceReport | None:
+        """Return the size and quota of etcd's members; None for other stores."""
+        with self._connect() as (store, _):
+            return store.read_space() if isinstance(store, EtcdStore | RelayedStore) else None
+
+    def etcd_health(self) -> EtcdHealth | None:
+        """Return which of etcd's members work, and when the certificates expire; None for other stores."""
+        with self._connect() as (_, reader):
+            return reader.read_health()
+
+    def close(self) -> None:
+        self._connection = None
+        self._exits.close()
+
+    @contextmanager
+    def _connect(self) -> Iterator[tuple[Store, StatusReader]]:
+        if self._connection is None:
+            relay = os.environ.get(RELAY_VARIABLE)
+            store = RelayedStore(Path(relay)) if relay else _open_for_reading(self.directory)
+            self._exits.enter_context(closing(store))
+            self._connection = store, StatusReader(self.directory, store)
+        try:
+            yield self._connection
+        except StoreError:
+            self.close()
+            raise

@@ -1,0 +1,115 @@
+"""Reads and changes the cluster's documents on behalf of an operator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from hacore.core.documents.schema import dump
+from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
+from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
+from hacore.core.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
+from hacore.node.history.history_store import commit_change
+from hacore.node.stores import Store
+
+MAX_ATTEMPTS = 100
+"""How often a change is tried. A conflict means that another writer succeeded, so few attempts are needed."""
+
+A = TypeVar("A")
+
+
+@dataclass(eq=False)
+class StoreConnection:
+    """The part of ``Cluster`` that its methods use. It is separate, because ``Cluster`` imports their modules."""
+
+    directory: Path
+    store: Store
+    on_progress: Callable[[str], object] = lambda _: None
+
+
+def open_as_operator(directory: Path) -> Store:
+    """Open the store of the cluster in ``directory``. Raises StoreError, with the command that may fix the problem."""
+    from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+    from hacore.node.config.machine import load_config
+
+    if not has_cluster(directory):
+        raise StoreError(
+            f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
+            f"or create one: `hacore create --help` for several machines, `hacore local up` for a trial on this one"
+        )
+    return load_config(directory).store.open(directory, OPERATOR_TIMEOUT_S)
+
+
+def connect_store(directory: Path) -> closing[Store]:
+    """Open the store for a ``with`` statement. Raises StoreError."""
+    return closing(open_as_operator(directory))
+
+
+def has_cluster(directory: Path) -> bool:
+    """Whether there is a cluster in ``directory``. Also true if that cannot be determined."""
+    from hacore.node.config.machine import load_config
+
+    return load_config(directory).store.exists(directory)
+
+
+def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
+    """Return the driver's description. The drivers are imported on first use, so that other commands start quickly."""
+    from hacore import services
+
+    return services.describe_service(sid, config)
+
+
+def read(store: Store) -> Snapshot:
+    """Read all documents, without their invalid parts. Raises StoreError and DocumentError."""
+    return leave_out_invalid(read_unchecked(store))
+
+
+def read_unchecked(store: Store) -> Snapshot:
+    """Read all documents as they are. Raises StoreError if the store does not answer."""
+    answer = store.read(("",))
+    if isinstance(answer, Unavailable):
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed; {OUTAGE_ADVICE}")
+    return answer
+
+
+def update(
+    store: Store, key: str, change: Callable[[Snapshot], A], depends_on: tuple[str, ...] = (), *, dry_run: bool = False
+) -> A:
+    """Replace one document with the result of ``change``, which gets all documents, and return the new one.
+
+    The transaction fails if the document or one in ``depends_on`` has changed since it was read; then ``change`` is
+    called again with the new documents. If ``change`` raises an exception, or with ``dry_run``, nothing is written.
+    Invalid parts of the document are not shown to ``change``, and remain as they are.
+
+    Raises StoreError, whose message states whether the document may have been changed, and ArgumentError for a value
+    that cannot be stored.
+    """
+    return update_all(store, lambda seen: {key: change(seen)}, depends_on, dry_run=dry_run)[key]
+
+
+def update_all(
+    store: Store, change: Callable[[Snapshot], Mapping[str, A]], depends_on: tuple[str, ...], *, dry_run: bool = False
+) -> Mapping[str, A]:
+    """Do the same as :func:`update` for several documents, in one transaction. ``change`` returns them by key."""
+    for _ in range(MAX_ATTEMPTS):
+        seen = read_unchecked(store)
+        valid = leave_out_invalid(seen)
+        new = change(valid)
+        values = {key: keep_unread_parts(key, seen[key].value, valid[key].value, dump(new[key])) for key in new}
+        if dry_run or all(value == seen[key].value for key, value in values.items()):
+            return new
+        answer = commit_change(store, seen, values, depends_on)
+        if isinstance(answer, Committed):
+            return new
+        names = " and ".join(f"'{key}'" for key in new)
+        if isinstance(answer, Unavailable):
+            raise StoreUnavailableError(
+                f"the store did not answer: {answer.reason}; {names} may or may not have been changed; "
+                f"check it before you try again; {OUTAGE_ADVICE}"
+            )
+    raise StoreUnavailableError(
+        f"{names} was changed by others {MAX_ATTEMPTS} times in a row; nothing was changed, try again"
+    )

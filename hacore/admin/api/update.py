@@ -1,0 +1,290 @@
+"""``hacore update``: the package update of one node, run on that node (docs/howto/upgrade.md).
+
+1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
+   master.
+2. ``lrm.hold`` is locked, which prevents the node from restarting the LRM after an orderly exit.
+3. The LRM is asked to restart. It exits once all services of the node are frozen, and its watchdog and lock released.
+4. The command runs. CRM and multiplexer restart, and ``hacore node`` executes the version that is installed now.
+5. ``lrm.hold`` is released, the LRM starts, and the services are no longer frozen. Everything must be as before.
+
+If this process dies at any point, the kernel releases ``lrm.hold``, and the node restarts the LRM.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from hacore.admin.api.status_reader import find_quorum_warnings
+from hacore.core.documents.schema import STATUS, UPDATE, Update, dump
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
+from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.linux.clock import now_s
+from hacore.linux.file_locks import ProcessLock, lock_holder_pid
+from hacore.linux.own_process import command_of_process, own_command
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
+from hacore.node.config.machine import ConfigError, load_config, open_store, state_path
+from hacore.node.history.history_store import commit_change
+from hacore.node.runtime.supervisor import DAEMONS
+from hacore.node.stores import Store
+from hacore.services.execution import wait_until
+
+POLL_INTERVAL_S = 0.05
+RESTART_TIMEOUT_S = 60.0
+"""How long daemons may take to stop or start, in addition to the time that the loss of a master can cost."""
+REFUSAL_TIMEOUT_S = 45.0
+"""Enough for the election of a master with the default timing, and for the updates of several other nodes."""
+RETRY_INTERVAL_S = 1.0
+
+
+def update_node(directory: Path, node: str, command: Sequence[str], report: Callable[[str], None]) -> None:
+    """Run ``command`` on this machine while the LRM of ``node`` is down. ``report`` is called at each step.
+
+    Raises RefusedError, UpdateIncompleteError or StoreError.
+    """
+    timing = timing_of(read_settings(directory))
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        if command:  # it may restart etcd
+            for warning in find_quorum_warnings(store, _read(store), node):
+                report(f"warning: {warning.text}")
+        try:
+            _NodeUpdate(directory, node, store, timing, report).run(command)
+        except UpdateIncompleteError as problem:
+            raise UpdateIncompleteError(f"{node}: {problem}") from None
+
+
+def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
+    """Restart this machine's daemons with the version that is installed, as at the end of an update.
+
+    Does nothing if no node runs here, or if an update is holding the LRM, because that update will restart them. Waits
+    for a master and for the update of another node. Raises like :func:`update_node`; the old daemons then keep running.
+    """
+    node = load_config(directory).node
+    home = state_path(directory, node)
+    if not node or lock_holder_pid(home / "lrm.hold") is not None:
+        return None
+    if not lock_holder_pid(home / "node.lock"):
+        return report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
+    give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
+    while True:
+        try:
+            return update_node(directory, node, (), report)
+        except (RefusedError, StoreError) as problem:
+            if now_s() >= give_up_s:
+                raise
+            if not reported:
+                report(reported := f"waiting up to {REFUSAL_TIMEOUT_S:g} s, because {problem}")
+        time.sleep(RETRY_INTERVAL_S)
+
+
+def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
+    """Run ``hacore update`` for one node after the other, and return the nodes. They inherit stdout and stderr.
+
+    ``via`` is the command prefix that reaches a node, such as "ssh {node}"; without it, all nodes run on this machine.
+    Stops at the first problem: with RefusedError if nothing was changed, otherwise with UpdateIncompleteError.
+    """
+    done: list[str] = []
+    for node in read_members(directory):
+        words = ["update", node, "--", *command]
+        if via:
+            remote = shlex.join(["hacore", "-C", str(directory.resolve()), *words])
+            full_command = [*shlex.split(via.replace("{node}", node)), remote]
+        else:
+            full_command = own_command(directory.resolve(), *words)
+        if code := subprocess.run(full_command, check=False).returncode:
+            begun = f"{', '.join(done)} updated" if done else "no node was updated before"
+            error = RefusedError if code == 1 and not done else UpdateIncompleteError
+            raise error(
+                f"stopped at {node} because of the problem above ({begun}; the remaining nodes were not touched)"
+            )
+        done.append(node)
+    return done
+
+
+def clear_update_marker(directory: Path, node: str) -> None:
+    """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        seen = _read(store)
+        answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
+    if not isinstance(answer, Committed):
+        raise NotFoundError(f"no update of {node} is in progress")
+
+
+def _read(store: Store) -> Snapshot:
+    answer = store.read(("",))
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"the store did not answer, so there may be no quorum: {answer.reason}; {OUTAGE_ADVICE}")
+    return leave_out_invalid(answer)
+
+
+class _NodeUpdate:
+    def __init__(self, directory: Path, node: str, store: Store, timing: Timing, report: Callable[[str], None]) -> None:
+        self.directory, self.node, self.store, self.report, self.timing = directory, node, store, report, timing
+        if load_config(directory).node not in {"", node}:
+            raise ConfigError(
+                f"this machine is {load_config(directory).node}, not {node}; run this on {node}, or use --rolling --via"
+            )
+        self.home = state_path(directory, node)
+        self.timeout_s = RESTART_TIMEOUT_S + timing.failover_with_master_s
+
+    def run(self, command: Sequence[str]) -> None:
+        node_pid = lock_holder_pid(self.home / "node.lock")
+        if not node_pid:
+            raise RefusedError(
+                f"`hacore node {self.node}` is not running on this machine with its state in {self.home}"
+            )
+        self._require_live_master()
+        with self._hold_update_marker() as before:
+            daemons = self._daemon_pids()
+            with ProcessLock(self.home / "lrm.hold"):
+                self.report(f"restarting the LRM of {self.node}")
+                os.kill(node_pid, signal.SIGHUP)
+                self._wait_until_down()
+                exit_code = self._run_while_frozen(command)
+                broken_types = self._restart_daemons(node_pid)
+            # Without a command, the caller may be a package's script, for which dpkg waits.
+            self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
+            if exit_code:
+                raise UpdateIncompleteError(
+                    f"{self.node} is back to its previous state, but the command exited with {exit_code}"
+                )
+            if broken_types:  # a rolling update must not break them on the other nodes, too
+                raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
+
+    def _run_while_frozen(self, command: Sequence[str]) -> int:
+        if not command:
+            self.report("the services are frozen and the LRM is down; restarting the daemons")
+            return 0
+        self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
+        exit_code = _run_command(command)
+        self.report(f"the command exited with {exit_code}; restarting the daemons")
+        return exit_code
+
+    def _restart_daemons(self, init: int) -> list[str]:
+        """Have the node's process and its other daemons run what is installed now, unless that does not run at all.
+
+        Returns the errors of the service types that the installed version cannot load.
+        """
+        directory = self.directory.absolute()
+        check, variables = command_of_process(init, directory, "node", self.node, "--check")
+        try:
+            checked = subprocess.run(
+                check,
+                capture_output=True,
+                text=True,
+                check=True,
+                timeout=RESTART_TIMEOUT_S,
+                env=variables,
+                cwd=f"/proc/{init}/cwd",
+            )
+        except (OSError, subprocess.SubprocessError) as problem:
+            stderr = problem.stderr.strip() if isinstance(problem, subprocess.CalledProcessError) else ""
+            why = (stderr or str(problem)).splitlines()[-1]
+            raise UpdateIncompleteError(
+                f"the installed version of hacore does not run ({why}), so the LRM stays down and the services stay "
+                f"frozen, but running; fix the installation, then run systemctl reload hacore"
+            ) from None
+        os.kill(init, signal.SIGUSR2)
+        return checked.stdout.splitlines()
+
+    def _daemon_pids(self) -> dict[str, int | None]:
+        return {daemon: lock_holder_pid(self.home / f"{daemon}.lock") for daemon in DAEMONS}
+
+    def _require_live_master(self) -> None:
+        """Wait until the master renews its lock, which a live one does every round; the owner alone may be a dead
+        one."""
+        first = _read(self.store)
+        give_up_s = now_s() + self.timing.lock_ttl_s
+        while not (reason := refusal_reason(snapshot := _read(self.store), self.node)):
+            master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
+            if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
+                return
+            if now_s() >= give_up_s:
+                raise RefusedError(f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s")
+            time.sleep(POLL_INTERVAL_S)
+        raise RefusedError(reason)
+
+    @contextmanager
+    def _hold_update_marker(self) -> Iterator[Snapshot]:
+        """Write the document ``update``, if the cluster's state permits an update, and remove it at the end. Yields
+        that state."""
+        while True:
+            snapshot = _read(self.store)
+            if reason := refusal_reason(snapshot, self.node):
+                raise RefusedError(reason)
+            answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
+            if isinstance(answer, Unavailable):
+                raise StoreError(f"the store did not answer: {answer.reason}; run hacore update {self.node} --clear")
+            if isinstance(answer, Committed):
+                break
+        try:
+            yield snapshot
+        finally:
+            self._clear_marker(answer.revision)
+
+    def _clear_marker(self, revision: int) -> None:
+        give_up_s = now_s() + self.timing.lock_ttl_s
+        marked = Snapshot({UPDATE: Document(dump(Update(self.node)), revision)}, revision)
+        while isinstance(commit_change(self.store, marked, {UPDATE: None}), Unavailable):
+            if now_s() >= give_up_s:
+                self.report(f"the store does not answer; once it does, run hacore update {self.node} --clear")
+                return
+            time.sleep(POLL_INTERVAL_S)
+
+    def _wait_until_down(self) -> None:
+        if not wait_until(lambda: lock_holder_pid(self.home / "lrm.lock") is None, self.timeout_s, POLL_INTERVAL_S):
+            raise UpdateIncompleteError(
+                f"the LRM did not stop within {self.timeout_s:.0f} s: it still guards its services, and restarts "
+                f"once they are frozen; see hacore status"
+            )
+        try:
+            snapshot = _read(self.store)
+        except StoreError as problem:
+            raise UpdateIncompleteError(f"{problem}; the LRM is restarted") from None
+        if not has_released_lock(snapshot, self.node):
+            raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
+
+    def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> None:
+        give_up_s = now_s() + self.timeout_s
+        while difference := self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg):
+            if now_s() >= give_up_s:
+                raise UpdateIncompleteError(f"{self.node} did not return to its previous state: {difference}")
+            time.sleep(POLL_INTERVAL_S)
+        self.report(f"{self.node} is back to its previous state")
+
+    def _find_difference(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> str:
+        for daemon, pid in self._daemon_pids().items():
+            if not pid:
+                return f"the daemon {daemon} is not running"
+            if pid == daemons[daemon]:
+                return f"the daemon {daemon} has not restarted"
+        try:
+            snapshot = _read(self.store)
+        except StoreError as problem:
+            return str(problem)
+        if awaits_dpkg and (wait := explain_upgrade_wait(snapshot, self.node)):
+            return wait
+        return first_difference(before, snapshot, self.node)
+
+
+def _run_command(command: Sequence[str]) -> int:
+    """Run the command, and return its exit code as a shell would. It does not inherit the lock ``lrm.hold``."""
+    try:
+        code = subprocess.run(command, check=False).returncode
+    except FileNotFoundError:
+        return 127
+    except PermissionError:
+        return 126
+    return 128 - code if code < 0 else code

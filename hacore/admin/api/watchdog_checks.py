@@ -1,0 +1,208 @@
+"""Reports on this machine's watchdogs, and tests them."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any, NoReturn
+
+from hacore.admin.api.store_access import has_cluster
+from hacore.core.errors import HacoreError, NotFoundError
+from hacore.linux import procfs
+from hacore.node.config.directory import read_settings, timing_of
+from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.runtime.supervisor import is_daemon
+from hacore.node.stores import StoreError
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, distrust_reason, unusable_reason
+from hacore.node.watchdogs.watchdog_info import (
+    SOFTDOG_WARNING,
+    WatchdogInfo,
+    create_log,
+    describe,
+    holder_pids,
+    log_reset_test,
+)
+
+RESET_TEST_COMMAND = "hacore watchdog test --reset"
+NEVER_TESTED = "never seen to reset this machine"
+TEST_FEEDS = 3
+FEED_INTERVAL_S = 1.2
+"""Long enough for a driver that counts whole seconds to show that time has passed."""
+GIVE_UP_AFTER_TIMEOUTS = 3
+"""A watchdog that has not reset the machine by then never will. Some need two timeouts, which the test shows."""
+LOG_INTERVAL_S = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class WatchdogStatus:
+    """This machine's watchdogs, the path of the one that hacore ``uses`` or would use, and ``why``."""
+
+    devices: list[WatchdogInfo]
+    held_by: dict[Path, list[str]]
+    """By device: the processes that have opened it, as "PID (NAME)"."""
+    modules: list[str]
+    """The kernel modules that may drive a watchdog here."""
+    configured: str | None
+    uses: str | None
+    tested: str | None
+    """The result of the last reset test."""
+    why: str
+    warning: str | None
+    problem: str
+    """Why the watchdog cannot be used; "" if it can."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return what ``hacore watchdog status --json`` prints."""
+        report = asdict(self)
+        held_by = report.pop("held_by")
+        for device, fields in zip(self.devices, report["devices"], strict=True):
+            fields.update(path=str(device.path), soft=device.is_softdog, held_by=held_by[device.path])
+            fields.update(distrusted=distrust_reason(device) or None, tested=str(device.reset_test or NEVER_TESTED))
+        return report
+
+
+@dataclass(frozen=True, slots=True)
+class FeedTest:
+    """The answers of a watchdog's driver during :func:`run_feed_test`. None: the driver does not report the value."""
+
+    device: str
+    identity: str
+    asked_s: float
+    timeout_s: int
+    pretimeout_s: int | None
+    last_boot: list[str]
+    """The causes of the machine's last reset."""
+    left_s: list[list[int | None]]
+    """The time left before and after each feeding."""
+    disarmed: bool | None
+
+
+def read_watchdog_status(directory: Path) -> WatchdogStatus:
+    """Describe the watchdogs without opening any. Raises ConfigError if hacore.toml is invalid."""
+    configured, place = load_config(directory).watchdog.device, directory / CONFIG_NAME
+    found = watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)
+    chosen: WatchdogInfo | None = None
+    if configured.startswith("/"):
+        chosen, why = describe(Path(configured)), f"{place} names it"
+        found += [] if chosen in found else [chosen]
+    elif not configured and has_cluster(directory):
+        why = f"{place} names no watchdog: the nodes of this cluster have emulated ones"
+    elif chosen := choose_default(found):
+        why = _explain_choice(chosen, found)
+    else:
+        why = "there is none"
+    held = {device.path: holder_pids(device.path) for device in found}
+    return WatchdogStatus(
+        devices=found,
+        held_by={path: [_describe_process(pid) for pid in pids] for path, pids in held.items()},
+        modules=watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT),
+        configured=configured or None,
+        uses=str(chosen.path) if chosen else None,
+        tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
+        why=why,
+        warning=SOFTDOG_WARNING if chosen and chosen.is_softdog else None,
+        problem=_find_problem(directory, configured, chosen, held),
+    )
+
+
+def _explain_choice(chosen: WatchdogInfo, found: list[WatchdogInfo]) -> str:
+    """Return why "auto" selects this watchdog."""
+    if chosen.reset_test:
+        return "the first that was seen to reset this machine"
+    if not chosen.is_softdog:
+        return "the first that is not softdog"
+    others = [device for device in found if device is not chosen]
+    return "softdog, because there is no other" + (" that can be trusted" if others else "")
+
+
+def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | None, held: dict[Path, list[int]]) -> str:
+    """Return why hacore cannot use the selected watchdog; "" if it can, or already does."""
+    if watchdog is None and not configured and has_cluster(directory):
+        return ""
+    if watchdog is None or not watchdog.path.exists():
+        missing = f"{watchdog.path}: there is no such device" if watchdog else "there is no watchdog"
+        return f"{missing}: modprobe {' or '.join(watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT))}"
+    foreign = [pid for pid in held[watchdog.path] if not is_daemon(pid, "watchdog")]
+    if foreign:
+        own = "; set RuntimeWatchdogSec=0 in /etc/systemd/system.conf" if foreign[0] == 1 else ""
+        return f"{watchdog.path}: process {_describe_process(foreign[0])} holds it{own}"
+    if watchdog.active and not held[watchdog.path] and os.geteuid() == 0:
+        return f"{watchdog.path}: the process that armed it has died, so it is about to reset this machine"
+    reasons = (unusable_reason(watchdog, timeout_s) for timeout_s in choose_timeouts_s(directory, watchdog))
+    against = next(filter(None, reasons), "") or distrust_reason(watchdog)
+    return f"{watchdog.path}: {against}" if against else ""
+
+
+def choose_timeouts_s(directory: Path, watchdog: WatchdogInfo) -> tuple[float, ...]:
+    """Return the ordinary and the long timeout; without an answer from the store, one that the device supports."""
+    if has_cluster(directory):
+        with suppress(StoreError):
+            timing = timing_of(read_settings(directory))
+            return timing.hardware_s, timing.long_hardware_s
+    return (float(max(10, watchdog.min_timeout_s or 1)),)
+
+
+def _describe_process(pid: int) -> str:
+    """Return the pid and the name of a process."""
+    name = (procfs.read_file(f"/proc/{pid}/comm") or b"?").decode(errors="replace").strip()
+    return f"{pid} (hacore)" if is_daemon(pid, "watchdog") else f"{pid} ({name})"
+
+
+def plan_test(directory: Path, device: Path | None, timeout_s: float | None) -> tuple[Path, float]:
+    """Complete the arguments of a test with the device and the timeout that hacore uses. Raises NotFoundError."""
+    if device is None:
+        status = read_watchdog_status(directory)
+        if status.uses is None:
+            raise NotFoundError(status.problem or f"{status.why}: name a device")
+        device = Path(status.uses)
+    return device, timeout_s or choose_timeouts_s(directory, describe(device))[0]
+
+
+def run_feed_test(device: Path, timeout_s: float) -> FeedTest:
+    """Open a watchdog, feed it for a few seconds, and close it. Raises OSError if it cannot be used.
+
+    An exception closes the watchdog, too. If a signal kills this process meanwhile, the machine is reset.
+    """
+    with closing(LinuxWatchdog.open(device, timeout_s)) as watchdog:
+        answers = watchdog.timeout_s, watchdog.pretimeout_s(), watchdog.boot_status(), list(_feed_repeatedly(watchdog))
+    active = describe(device).active
+    return FeedTest(str(device), watchdog.identity, timeout_s, *answers, None if active is None else not active)
+
+
+def _feed_repeatedly(watchdog: LinuxWatchdog) -> Iterator[list[int | None]]:
+    """Yield the time left that the driver reports, before and after each feeding."""
+    for _ in range(TEST_FEEDS):
+        time.sleep(min(FEED_INTERVAL_S, watchdog.timeout_s / 2))
+        before = watchdog.time_left_s()
+        watchdog.feed()
+        yield [before, watchdog.time_left_s()]
+
+
+def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], None]) -> NoReturn:
+    """Let a watchdog RESET THIS MACHINE, and log on disk how long that takes. ``report`` gets a countdown.
+
+    An exception cancels the reset. Raises OSError if the watchdog cannot be used, HacoreError if no reset happens.
+    """
+    root = describe(device).root
+    create_log(root)
+    with (
+        closing(LinuxWatchdog.open(device, timeout_s)) as watchdog,
+        log_reset_test(root, watchdog.identity, watchdog.timeout_s, watchdog.driver_timeout_s) as log,
+    ):
+        watchdog.feed()
+        next_message_s = 0
+        while log.waited_s < GIVE_UP_AFTER_TIMEOUTS * watchdog.timeout_s:
+            if log.waited_s >= next_message_s:
+                left_s = watchdog.timeout_s - next_message_s
+                ahead = f"resets this machine in {left_s} s, unless you press Ctrl-C"
+                outlook = ahead if left_s > 0 else "is late"
+                report(f"{watchdog.description}: {outlook}")
+                next_message_s += 1
+            time.sleep(LOG_INTERVAL_S)
+            log.write_waited()
+    raise HacoreError(f"{watchdog.description}: it has not reset this machine; hacore will not use it")

@@ -1,0 +1,49 @@
+"""Connects commands to the API: opens the cluster, prints the warnings of an operation, and implements ``--wait``."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from hacore.admin.api.control import Operation
+from hacore.admin.api.store_access import StoreConnection, connect_store
+
+if TYPE_CHECKING:
+    from hacore.admin.api.cluster import Cluster
+
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout.",
+)
+
+
+def open_connection() -> StoreConnection:
+    """Open the store of -C until the current command ends. Progress is printed on stderr."""
+    ctx = click.get_current_context()
+    ctx.meta["command"] = ctx  # for usage errors that the API finds
+    return StoreConnection(ctx.obj, ctx.with_resource(connect_store(ctx.obj)), partial(click.echo, err=True))
+
+
+def open_cluster() -> Cluster:
+    """Do the same as :func:`open_connection`, with the whole API."""
+    from hacore.admin.api.cluster import Cluster
+
+    connection = open_connection()
+    return Cluster(connection.directory, connection.store, connection.on_progress)
+
+
+def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:
+    """Print the summary or the queued command, and the warnings. Then wait, if ``wait_s`` is given."""
+    if summary:
+        click.echo(summary)
+    for warning in operation.warnings:
+        click.echo(f"warning: {warning.text}", err=True)
+    if operation.command:
+        click.echo(f"queued as command {operation.command.id}: {operation.command.text}")
+    if wait_s is not None:
+        operation.wait(wait_s)

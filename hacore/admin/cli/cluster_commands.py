@@ -1,0 +1,453 @@
+"""The commands that act on the whole cluster, such as ``settings``, ``shutdown`` and ``fencing``."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import asdict
+
+from hacore.admin.api.cluster_file import SETTING_TYPES
+from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_agents
+from hacore.admin.api.store_access import has_cluster
+from hacore.admin.cli.api_calls import open_cluster, report, wait_option
+from hacore.admin.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_json
+from hacore.admin.cli.plan_commands import report_change
+from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.schema import CLUSTER_SETTINGS, Secret, dump
+from hacore.core.errors import OperationFailedError, WaitTimeoutError
+from hacore.core.protocol.durations import SAFETY_INEQUALITY, Timing
+from hacore.linux.clock import now_s
+
+
+def _list_settings() -> str:
+    """Return the lines of the help that explain the cluster's settings and their values."""
+    lines, indent = [], " " * 25
+    for name, declared in CLUSTER_SETTINGS.items():
+        first = f"  {name} ".ljust(len(indent))
+        lines += textwrap.wrap(declared.setting.help, 110, initial_indent=first, subsequent_indent=indent)
+        lines += (f"{indent}{value:12} {meaning}" for value, meaning in declared.setting.choices.items())
+    return "\n".join(lines)
+
+
+SET_HELP = f"""Change settings of the cluster: all of those given, or none if one of them is invalid.
+
+NAME= (without a value) restores the default.
+
+\b
+{_list_settings()}
+  timing.NAME            See `hacore timing`. The nodes restart their daemons one at a time, while services keep
+                         running; --wait waits for that.
+
+\b
+Examples:
+  hacore settings set shutdown_policy=migrate
+  hacore settings set rebalance_on_start=true shutdown_policy=
+  hacore settings set timing.hardware_s=10 timing.missed_rounds=2 --wait 300
+"""
+
+
+@click.group(invoke_without_command=True, short_help="Show or change the cluster's settings.")
+@json_option
+@click.pass_context
+def settings(ctx: click.Context, as_json: bool) -> None:
+    """Show the cluster's settings; `hacore settings set --help` explains them."""
+    if ctx.invoked_subcommand is not None:
+        return
+    current = asdict(open_cluster().settings())
+    del current["fencing"]  # it may contain passwords; `hacore fencing` hides them
+    rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
+    rows += [(f"timing.{name}", format_value(value)) for name, value in current["timing"].items()]
+    note = [] if current["timing"] else ["timing: all defaults; see `hacore timing`"]
+    print_answer(current, [*format_columns(rows), *note], as_json)
+
+
+@settings.command("set", help=SET_HELP, short_help="Change settings.")
+@click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
+@wait_option
+@dry_run_option
+def set_settings(changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
+    wanted = dict(_parse_setting(text) for text in changes)
+    operation = open_cluster().change_settings(wanted, dry_run=dry_run)
+    shown = {name: "default" if value is None else format_value(value) for name, value in wanted.items()}
+    report_change(operation, "\n".join(f"{name}: {text}" for name, text in shown.items()), wait_s, dry_run=dry_run)
+    if wait_s is None and not dry_run and not operation.progress().done:
+        click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
+
+
+def _parse_setting(text: str) -> tuple[str, Any]:
+    """Parse one NAME=VALUE. A value of None restores the default."""
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise click.UsageError(f"'{text}' is not NAME=VALUE, such as shutdown_policy=freeze")
+    if SETTING_TYPES.get(name) is not str:
+        with suppress(json.JSONDecodeError, RecursionError):
+            return name, json.loads(value)
+    return name, value or None
+
+
+EXIT_INCOMPLETE = 3
+
+
+@click.command(short_help="Stop all services until the next boot, as for a UPS.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(0),
+    default=600,
+    show_default=True,
+    metavar="SECONDS",
+    help="Wait up to SECONDS, also for the store. The stops continue afterwards.",
+)
+@click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
+@json_option
+@click.pass_context
+def shutdown(ctx: click.Context, timeout_s: float, cancel: bool, as_json: bool) -> None:
+    """Stop all services of the cluster in the reverse of their start order, and wait for that.
+
+    No machine is switched off. A disarmed cluster is armed first. The shutdown ends when hacore starts on any node, as
+    after a boot, or with --cancel. Then the services start again on their nodes, unless they were stopped before.
+
+    \b
+    Examples:
+      hacore shutdown --timeout 240; systemctl poweroff
+      hacore shutdown --cancel
+
+    Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 not done, but the request may
+    be in effect: a service may still run.
+    """
+    cluster, problem, began_s = open_cluster(), None, now_s()
+    request = cluster.cancel_shutdown if cancel else cluster.shutdown
+    try:
+        operation = request(timeout_s=timeout_s)
+        operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
+    except (OperationFailedError, WaitTimeoutError) as error:
+        problem = str(error)
+        click.echo(f"hacore: {problem}", err=True)
+    if as_json:
+        print_json({"done": problem is None, "problem": problem})
+    ctx.exit(EXIT_INCOMPLETE if problem else 0)
+
+
+FENCING_HELP = """Show or change the fence devices of nodes, fence a node by hand, or confirm that a node is off.
+
+Fence devices are optional: they shorten failover, but safety never depends on them. Without one, the services of a lost
+node are recovered once its watchdog must have reset it. With one, the master powers the node off. If the device then
+reports that the node is off, the services are recovered immediately; otherwise the master waits for the watchdog.
+
+A device consists of a fence agent (from the package fence-agents, which must be installed on every node) and its
+parameters. `hacore fencing agents` lists the agents that can be used: those that cut a node's power and can report it.
+The levels of a node are tried in order until one succeeds. All devices of a level are used together, such
+as those of two power supplies. A node that was powered off stays off until you power it on.
+"""
+
+ADD_HELP = """Add a fence device for NODE. AGENT is a fence agent, such as fence_ipmilan.
+
+The agent's manual page lists its parameters (man fence_ipmilan, or fence_ipmilan -o metadata). They are checked before
+anything is stored, so the agent must be installed on this machine. Pass passwords as --secret NAME=FILE: FILE contains
+only the password, must exist on every node, and is read when it is needed. --set refuses them, because other users can
+read command lines, and because it stores parameters in plain text.
+
+The device becomes a new level, which is tried after the existing ones. With --level it joins an existing level instead,
+whose devices are used together.
+
+\b
+Examples:
+  hacore fencing add node1 fence_ipmilan --set ip=10.0.0.11 --set username=admin --set lanplus=1 --set cipher=3 \\
+      --secret password=/etc/hacore/ipmi-password
+  hacore fencing add node1 fence_apc_snmp --set ip=10.0.0.9 --set port=1      if that fails: the PDU
+  hacore fencing add node1 fence_apc_snmp --set ip=10.0.0.8 --set port=1 --level 2   and the second PDU
+  hacore fencing test node1
+"""
+
+CONFIRM_HELP = """Confirm that NODE is powered off, after you have checked. Its services are then recovered.
+
+If NODE is still running, its services will run twice and may corrupt data. Power it off first, or check on site.
+
+This is needed in two cases. During an update, the services of a node are frozen: they keep running, but the node's
+watchdog is released. If the node fails during that time, hacore cannot determine whether they still run, so it waits
+for the node to return. Fence devices settle this without you: they switch the node off after some minutes.
+
+The second case is a failed node whose lock lists only peers that are down, too. `hacore why waiting` reports this.
+
+\b
+Example:
+  hacore fencing confirm node3 --wait 60
+"""
+
+OFF_HELP = """Fence NODE now, although it seems to run, and recover its services on other nodes.
+
+Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network card
+fails now and then. If NODE still works, move its services away instead: `hacore node-maintenance enable`.
+
+The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
+watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
+the store: it then acts as any isolated node. A node whose services are all stopped is not reset, because its
+watchdog is closed.
+
+\b
+Example:
+  hacore fencing off node3 --wait 60
+"""
+
+
+@click.group(invoke_without_command=True, help=FENCING_HELP, short_help="Show or change fence devices; fence a node.")
+@click.pass_context
+def fencing(ctx: click.Context) -> None:
+    if ctx.invoked_subcommand is None:
+        ctx.invoke(list_)
+
+
+@fencing.command("list", short_help="Show all fence devices.")
+@json_option
+def list_(as_json: bool) -> None:
+    """Show the fence devices of each node by level. Passwords are hidden."""
+    shown = mask_secrets(dump(open_cluster().settings().fencing))
+    rows = [
+        (node, f"level {number}", device["agent"], format_parameters(device["parameters"]))
+        for node, levels in sorted(shown.items())
+        for number, devices in enumerate(levels, 1)
+        for device in devices
+    ]
+    print_answer(shown, format_columns(rows) or ["no fence devices; nodes are fenced by their watchdogs"], as_json)
+
+
+def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    pairs = [text.partition("=") for text in values]
+    for name, equals, _value in pairs:
+        if not (name and equals):
+            raise click.BadParameter(f"'{name}' is not NAME=VALUE, such as ip=10.0.0.11")
+    return {name: value for name, _, value in pairs}
+
+
+@fencing.command(short_help="List the installed fence agents, and whether they can be used.")
+@json_option
+def agents(as_json: bool) -> None:
+    """List the fence agents installed on this machine, and whether hacore can use them.
+
+    An agent can be used if it switches off the node itself, not only its storage or network, and can report the power.
+    """
+    reasons = list_agents().items()
+    lines = format_columns((agent, "no" if reason else "yes", reason) for agent, reason in reasons)
+    answer = [{"agent": agent, "usable": not reason, "reason": reason} for agent, reason in reasons]
+    print_answer(answer, lines or ["no fence agents here; install the package fence-agents"], as_json)
+
+
+@fencing.command("add", help=ADD_HELP, short_help="Add a device.")
+@click.argument("node")
+@click.argument("agent")
+@click.option(
+    "--set", "plain", multiple=True, metavar="NAME=VALUE", callback=_parse_pairs, help="A parameter of the agent."
+)
+@click.option(
+    "--secret",
+    multiple=True,
+    metavar="NAME=FILE",
+    callback=_parse_pairs,
+    help="A parameter that each node reads from FILE.",
+)
+@click.option("--level", type=click.IntRange(1), metavar="N", help="Add the device to an existing level.")
+@dry_run_option
+def add(
+    node: str, agent: str, *, level: int | None, plain: dict[str, str], secret: dict[str, str], dry_run: bool
+) -> None:
+    secrets = {name: Secret(file) for name, file in secret.items()}
+    added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level, dry_run=dry_run)
+    report_change(added, f"added {agent} for {node}; test it with `hacore fencing test {node}`", dry_run=dry_run)
+
+
+@fencing.command(short_help="Remove devices.")
+@click.argument("node")
+@click.option("--level", type=click.IntRange(1), metavar="N", help="Remove only this level; later levels move up.")
+@dry_run_option
+def remove(node: str, level: int | None, dry_run: bool) -> None:
+    """Remove all fence devices of NODE, or those of one level."""
+    removed = open_cluster().remove_fence_devices(node, level=level, dry_run=dry_run)
+    devices = "the devices" if level is None else f"level {level}"
+    report_change(removed, f"removed {devices} of {node}", dry_run=dry_run)
+
+
+@fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")
+@click.argument("node")
+@yes_option
+@wait_option
+def off(node: str, yes: bool, wait_s: float | None) -> None:
+    cluster = open_cluster()
+    here = ", ".join(cluster.check_fencing(node)) or "no services"
+    if not yes:
+        click.confirm(f"Everything on {node} will end by force ({here}). Continue?", abort=True)
+    report(cluster.fence(node), wait_s)
+
+
+@fencing.command(help=CONFIRM_HELP, short_help="Tell the cluster that a node is off, after you have checked.")
+@click.argument("node")
+@yes_option
+@wait_option
+def confirm(node: str, yes: bool, wait_s: float | None) -> None:
+    cluster = open_cluster()
+    cluster.check_fencing(node)
+    if not yes:
+        warning = f"If {node} is still running, its services will run twice and may corrupt data."
+        click.confirm(f"{warning} Is {node} powered off?", abort=True)
+    report(cluster.confirm_off(node), wait_s)
+
+
+@fencing.command(short_help="Query the status of all devices of a node from this machine.")
+@click.argument("node")
+@click.option("--timeout", "timeout_s", type=float, default=QUERY_TIMEOUT_S, show_default=True, metavar="SECONDS")
+@json_option
+@click.pass_context
+def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None:
+    """Query the status of all fence devices of NODE from this machine, without switching anything.
+
+    Run this on every node: each can become master, and must then reach the devices of the others. A device that reports
+    off although NODE is running controls another machine.
+
+    \b
+    Exit codes: 0 all devices work; 1 at least one does not; 2 usage error.
+    """
+    devices = open_cluster().query_fence_devices(node, timeout_s)
+    rows = [
+        (f"level {device.level}", device.agent, device.state, f"{device.duration_s:.1f} s", device.problem)
+        for device in devices
+    ]
+    print_answer(dump(devices), format_columns(rows), as_json)
+    ctx.exit(1 if any(device.problem for device in devices) else 0)
+
+
+if TYPE_CHECKING:
+    from hacore.admin.api.timing import TimingReport
+    from model_check.proof.synthesise import Synthesis
+
+TIMING_HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
+
+Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
+those for etcd. --set previews other values without changing the cluster. Derived values are computed from
+the others; if you set one yourself, it can only become longer, because unsafe configurations are refused.
+
+Two settings state what the cluster must survive: outage_s, an outage of the network, and pause_s, a pause of a node.
+The timeouts follow from them. --preset chooses both.
+
+--synthesise computes the shortest safe timeouts with a solver (Z3). Values given with --set are kept. It also shows
+what goes wrong if a lock expires slightly earlier.
+
+--power computes the failover time with power fencing, if a fence device takes SECONDS to power a node off and report
+it. The master never waits longer for a device than for the lock to expire.
+
+\b
+Examples:
+  hacore timing
+  hacore timing --preset switch-reboot            failover time if services must survive 60 s without a network
+  hacore timing --set hardware_s=10               failover time with a watchdog of 10 s
+  hacore timing --set round_s=0.2 --set call_timeout_s=0.1
+  hacore timing --set hardware_s=10 --power 4     the same with IPMI fencing
+  hacore timing --synthesise --set watchdog_s=20  shortest safe lock for this watchdog
+  hacore settings set timing.outage_s=20          change them, also on a running cluster
+"""
+
+
+@click.command(help=TIMING_HELP, short_help="Show timeouts and how long a failover takes.")
+@preset_option
+@timing_option
+@click.option(
+    "--synthesise", is_flag=True, help="Compute the shortest safe timeouts, and show what goes wrong below them."
+)
+@click.option(
+    "--power", "power_s", type=click.FloatRange(0), metavar="SECONDS", help="Assume that power fencing takes SECONDS."
+)
+@json_option
+@click.pass_obj
+def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None, as_json: bool) -> None:
+    from hacore.admin.api.timing import has_store, preview_timing
+
+    report, is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
+    minimum = _synthesise(report.timing, timing) if synthesise else None
+    bound_s = None if power_s is None else report.timing.failover_with_power_fencing_s(power_s)
+    if as_json:
+        power = {} if bound_s is None else {"failover_with_power_fencing_s": bound_s}
+        answer = _minimum_report(report.timing, minimum) if minimum else report.to_json() | power
+        print_json({"source": "cluster" if is_of_cluster else "defaults", "overrides": timing, **answer})
+        return
+    store = "its store" if has_store(directory) else "etcd"
+    source = "the cluster in" if is_of_cluster else f"the defaults for {store}: there is no cluster in"
+    changes = [f"{name}={value:g}" for name, value in timing.items()]
+    changed = f", with {', '.join(changes)}" if changes else ""
+    click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")
+    click.echo("\n".join(_format_minimum(report.timing, minimum) if minimum else _format_report(report)))
+    if bound_s is not None:
+        click.echo(f"At most {bound_s:.2f} s if fence devices report within {power_s:g} s that the node is off.")
+    if report.timing.election_s:
+        click.echo("If the store pauses after the node's failure, as pmxcfs does, these times count from its return.")
+    if changes and is_of_cluster and not synthesise and power_s is None:
+        words = " ".join(f"timing.{change}" for change in changes)
+        click.echo(f"Nothing was changed; to apply this timing, run `hacore settings set {words}`.")
+
+
+def _format_report(report: TimingReport) -> list[str]:
+    timing, (left_s, right_s), sentences = report.timing, report.inequality_s, field_docs(Timing)
+    pause = f", and a pause of their node of {timing.pause_s:g} s" if timing.pause_s else ""
+    tolerance = f"Services survive a network outage of {timing.outage_s:g} s{pause}."
+    return [
+        *format_columns(
+            ("", name, f"{value:g}", "derived" if name in report.derived else "", sentences.get(name, ""))
+            for name, value in report.values.items()
+        ),
+        "",
+        f"Safe, because {SAFETY_INEQUALITY}:",
+        f"  {timing.lock_ttl_s:g} * {1 - timing.drift:g} >= "
+        f"({timing.watchdog_s:g} + {timing.reset_s:g}) * {1 + timing.drift:g}, "
+        f"that is {left_s:.4f} >= {right_s:.4f}: a lock outlives its owner's services.",
+        "",
+        "A failover in the worst case, in seconds from the node's failure:",
+        *(f"  {at_s:7.2f}  {what}" for at_s, what in timing.timeline()),
+        "",
+        *([tolerance] if timing.outage_s else []),
+        f"At most {timing.failover_s:.2f} s until its services start elsewhere; "
+        f"{timing.failover_with_master_s:.2f} s if the master was on that node.",
+    ]
+
+
+# ------------------------------------------------------------------------------------------------------ --synthesise
+
+
+@needs_extra("check")
+def _synthesise(timing: Timing, fixed: dict[str, Any]) -> Synthesis:
+    """Compute the shortest safe timeouts for the settings of ``timing``; values in ``fixed`` are kept."""
+    from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
+
+    return synthesise({**{name: getattr(timing, name) for name in INPUT_SETTINGS}, **fixed})
+
+
+def _minimum_report(timing: Timing, synthesis: Synthesis) -> dict[str, Any]:
+    """Return the minimum timeouts, also as exact fractions, and the ones that hacore uses."""
+    return {
+        "given": {name: getattr(timing, name) for name in synthesis.settings},
+        "reset_s": float(synthesis.reset_s),
+        "pause_s": float(synthesis.pause_s),
+        "minimum": {name: float(value) for name, value in synthesis.minimum.items()},
+        "minimum_exact": {name: str(value) for name, value in synthesis.minimum.items()},
+        "used": {name: getattr(timing, name) for name in synthesis.minimum},
+        "early_takeover": {
+            "lock_ttl_s": float(synthesis.early_takeover.lock_ttl_s),
+            "timeline": [{"at_s": float(at_s), "what": what} for at_s, what in synthesis.early_takeover.moments()],
+        },
+    }
+
+
+def _format_minimum(timing: Timing, synthesis: Synthesis) -> list[str]:
+    minima = synthesis.minimum.items()
+    rows = [("", name, f"{float(value):.6g}", f"{getattr(timing, name):.6g}") for name, value in minima]
+    return [
+        "The shortest safe timeouts for these settings, as proved by Z3:",
+        *format_columns([("", "", "minimum", "used by hacore"), *rows]),
+        "",
+        f"An LRM that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
+        "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
+        f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:",
+        *(f"  {float(at_s):9.4f}  {what}" for at_s, what in synthesis.early_takeover.moments()),
+    ]

@@ -1,0 +1,71 @@
+"""``hacore completion``: complete commands, options, services and nodes in the shell."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+import click
+
+from hacore.admin.api.store_access import connect_store, read
+from hacore.core.documents.schema import members_of, resources_of
+from hacore.core.protocol.requests import Snapshot
+
+BASH_SCRIPT = r"""
+_hacore_completion() {
+    local line=${COMP_LINE:0:COMP_POINT} words type value
+    read -ra words <<< "$line"
+    [[ $line == *' ' ]] && words+=('')
+    local typed=${words[-1]%"$2"}
+    COMPREPLY=()
+    while IFS=, read -r type value; do
+        case $type in
+            plain) COMPREPLY+=("${value#"$typed"}") ;;
+            dir | file) compopt -o default ;;
+        esac
+    done < <(env COMP_WORDS="$line" COMP_CWORD=$((${#words[@]} - 1)) _HACORE_COMPLETE=bash_complete "$1")
+}
+complete -F _hacore_completion hacore
+"""
+"""Replaces click's script, because bash splits its COMP_WORDS at the colon of a service id."""
+
+
+@click.command(short_help="Print the script for shell completion.")
+@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
+@click.pass_context
+def completion(ctx: click.Context, shell: str) -> None:
+    """Print a script with which the Tab key completes commands, options, services and nodes.
+
+    \b
+    Examples:
+      eval "$(hacore completion bash)"     in ~/.bashrc
+      eval "$(hacore completion zsh)"      in ~/.zshrc, after compinit
+      hacore completion fish | source      in ~/.config/fish/config.fish
+    """
+    from click.shell_completion import get_completion_class
+
+    if shell == "bash":
+        click.echo(BASH_SCRIPT.strip())
+        return
+    script = get_completion_class(shell)
+    assert script is not None
+    click.echo(script(ctx.find_root().command, {}, "hacore", "_HACORE_COMPLETE").source())
+
+
+def complete_service(ctx: click.Context, _: click.Parameter, typed: str) -> list[str]:
+    return _complete(ctx, resources_of, typed)
+
+
+def complete_node(ctx: click.Context, _: click.Parameter, typed: str) -> list[str]:
+    return _complete(ctx, members_of, typed)
+
+
+service_argument = click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+node_argument = click.argument("node", shell_complete=complete_node)
+
+
+def _complete(ctx: click.Context, list_names: Callable[[Snapshot], Iterable[str]], typed: str) -> list[str]:
+    """Return the matching names; none after any error, whose message would garble the line that is being typed."""
+    with suppress(Exception), connect_store(ctx.find_root().params["directory"].expanduser()) as store:
+        return sorted(name for name in list_names(read(store)) if name.startswith(typed))
+    return []

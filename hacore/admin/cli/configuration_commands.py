@@ -1,0 +1,491 @@
+"""The commands for the configuration as a whole: the cluster file, the rules, and the documents in the store."""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hacore.admin.api.cluster_file import make_schema
+from hacore.admin.api.edits import Applied
+from hacore.admin.cli.api_calls import open_cluster, report, wait_option
+from hacore.admin.cli.completion import complete_node, complete_service
+from hacore.admin.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
+from hacore.admin.cli.output import format_columns, print_answer, print_json
+from hacore.admin.cli.plan_commands import describe_moves, dump_plan, format_change, report_change
+from hacore.core.documents.redaction import MASK, has_inline_secret, mask_document
+from hacore.core.documents.rules import (
+    CheckOfNode,
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    describe_rule,
+)
+from hacore.core.documents.schema import RULES, dump
+from hacore.core.errors import HacoreError, RefusedError
+from hacore.node.stores.encoding import parse_json
+
+EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
+
+The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
+are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
+
+\b
+Examples:
+  hacore export > cluster.toml
+  hacore export --schema > cluster.schema.json
+"""
+
+APPLY_HELP = """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
+
+Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
+change is refused, nothing is written. `hacore export` prints a file to begin with.
+
+An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added. --prune
+removes no service that may be running: set its state to disabled first.
+
+\b
+Examples:
+  hacore apply cluster.toml --dry-run
+  hacore apply cluster.toml --prune --restart now --wait 120
+
+\b
+Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
+  states otherwise; 2 usage error.
+"""
+
+
+@click.command(help=EXPORT_HELP, short_help="Print the configuration as a file.")
+@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
+@click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
+def export(secrets: bool, schema: bool) -> None:
+    if schema:
+        print_json(make_schema())
+        return
+    exported = open_cluster().export(secrets=secrets)
+    click.echo(exported.text, nl=False)
+    for warning in exported.warnings:
+        click.echo(f"warning: {warning}", err=True)
+
+
+@click.command(help=APPLY_HELP, short_help="Make the configuration agree with a file.")
+@cluster_file_argument
+@dry_run_option
+@click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
+@restart_option
+@wait_option
+@json_option
+def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:
+    applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
+    answer = {
+        "changed": applied.is_changed,
+        **dump({"differences": applied.differences, "restarts": applied.restarts, "warnings": applied.warnings}),
+        "plan": dump_plan(applied.plan),
+    }
+    print_answer(answer, format_change(applied, dry_run=dry_run), as_json)
+    report(applied, None if dry_run else wait_s)
+
+
+IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
+
+Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
+datacenter.cfg, or their directory. Comments mark each element as translated, as DIFFERENT with the difference, or as
+REFUSED with the reason and an alternative. Passwords become references to files, which you must create on each node.
+
+\b
+From a CIB:
+  primitive             a service ocf:ID or unit:ID, on the node on which the status shows it
+  group                 a group; so do resources that are both colocated and ordered
+  promotable DRBD       the first member of its group
+  clone                 a node check, for ping, ethmonitor and plain daemons
+  constraints           rules; stickiness decides about failback
+  STONITH, topology     fence devices, if they switch power
+
+Refused are cluster file systems, other clones and promotion, bundles, remote nodes, rule expressions, several sites,
+alerts and ACLs. A service that needs something refused, or must share a node with it, gets the state ignored: hacore
+neither starts nor stops it. Parameters are checked only for the agents that this machine has.
+
+\b
+Examples:
+  cibadmin --query > cib.xml; hacore import cib.xml > cluster.toml
+  hacore import /etc/pve > cluster.toml
+
+\b
+Exit codes: 0 all is translated; 3 something differs; 4 something is refused; 1 a FILE cannot be read, and no file is
+  printed; 2 usage error.
+"""
+
+
+@click.command("import", help=IMPORT_HELP, short_help="Translate from Pacemaker or Proxmox VE HA.")
+@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
+@json_option
+def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
+    from hacore.admin.importing import translate_files
+
+    result = translate_files(paths)
+    if as_json:
+        remarks = {"remarks": dump(result.list_remarks()), "general_differences": result.general_differences}
+        print_json({"fidelity": result.fidelity, "file": result.to_tables(), **remarks})
+    else:
+        click.echo(result.render(), nl=False)
+        click.echo(f"{result.summarize()}; read the comments, then run `hacore plan failures FILE`", err=True)
+    click.get_current_context().exit({"translated": 0, "different": 3, "refused": 4}[result.fidelity])
+
+
+EDIT_HELP = f"""Open the services, rules, fence devices and settings in $VISUAL or $EDITOR, as a cluster file.
+
+Then lists the differences and their effects, asks, and applies them in one transaction. Deleted entries are removed,
+but no service that may be running. Changes that other commands make meanwhile remain; if one affects a key that you
+have changed, too, nothing is written.
+
+Passwords and environment variables appear as `{MASK}` and keep their values unless you replace that. If you rename
+their service, or change one of a node's several fence devices, write the value again.
+
+After an error you can edit again. A text that was not applied stays in a private directory, for --resume.
+
+\b
+Examples:
+  hacore edit
+  hacore edit --restart now --wait 120
+
+\b
+Exit codes: 0 applied, or nothing to change; 1 nothing was written, unless the message states otherwise; 2 usage error.
+"""
+EDIT_HEADER = f"""\
+# Save and quit to see the differences; hacore asks before it applies them. Comments are not stored.
+# "{MASK}" keeps a hidden value. `node` counts only for a new service.
+
+"""
+
+
+@click.command(help=EDIT_HELP, short_help="Change the configuration in an editor.")
+@click.option(
+    "--resume",
+    "kept",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Continue with the text that an earlier run has kept.",
+)
+@restart_option
+@wait_option
+def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
+    cluster = open_cluster()
+    text = "" if kept else EDIT_HEADER + cluster.export().text
+    directory = kept or Path(tempfile.mkdtemp(prefix="hacore-edit-"))
+    files = original, edited = directory / "hacore-original.toml", directory / "hacore-edited.toml"
+    for path in files:
+        if not kept:
+            path.write_text(text, encoding="utf-8")
+        elif not path.is_file():
+            raise click.UsageError(f"{path} is missing; give --resume the directory that `hacore edit` has printed")
+    try:
+        applied = _edit_until_applied(edited, partial(cluster.apply_edits, original, edited, restart=restart == "now"))
+    except BaseException:
+        command = shlex.join(("hacore", "-C", str(cluster.directory), "edit", "--resume", str(directory)))
+        click.echo(f"your text is kept; to continue, run `{command}`", err=True)
+        raise
+    with suppress(OSError):  # the editor may have left files of its own
+        edited.unlink()
+        original.unlink()
+        directory.rmdir()
+    if wait_s is not None:
+        applied.wait(wait_s)
+
+
+def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Applied:
+    """Return the change once it is applied or empty. Raises click.Abort, and ClickException if the editor fails."""
+    while True:
+        click.edit(filename=str(path))
+        try:
+            shown, preview = path.read_bytes(), apply_edits(dry_run=True)
+            report_change(preview, dry_run=True)
+            if not preview.is_changed:
+                return preview
+            if click.confirm("Apply?"):
+                if path.read_bytes() != shown:  # a graphical editor may still be open
+                    raise RefusedError(f"{path} was saved again after the differences were listed; nothing was changed")
+                applied = apply_edits()
+                click.echo("applied")
+                return applied
+        except HacoreError as problem:
+            click.echo(f"hacore: {problem}", err=True)
+        click.confirm("Edit again?", default=True, abort=True)
+
+
+ADD_HELP = """Add the rule ID for one or more services.
+
+\b
+  --on NODE=PRIORITY   run on the node with the highest priority that can take the service (repeat --on for each
+                       node); without --strict, on any other node if none of them can
+  --avoid NODE         run on this node only if no other one can take the service; with --strict never
+  --together           run all of them on the same node; a rule about the nodes of one applies to all
+  --apart              run each of them on a different node. With --if-possible they share a node if no other one can
+                       take them; that counts before --on and --avoid, unless these are strict
+  --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
+                       anyway, with --strict never. Running services are not restarted, and stops are not ordered
+  --requires SERVICE   like --after --strict, but they also stop when SERVICE stops, crashes or is relocated, and start
+                       when it runs again. A planned stop of SERVICE waits for theirs, at most for --timeout
+  --check-cmd TEXT     run them only on nodes where this check passes (or --check-http, --check-tcp); every node
+                       runs it, as root. If it fails everywhere, nothing is stopped
+
+Running services are moved at once if the rule requires it; the command lists them. With --dry-run it only shows what
+would happen. The services may be added later. A rule is refused if it cannot be followed, or if it would switch off
+another rule.
+
+\b
+Examples:
+  hacore rules add near proc:web proc:db --together
+  hacore rules add spread proc:web1 proc:web2 --apart
+  hacore rules add spread proc:web1 proc:web2 --apart --dry-run
+  hacore rules add big proc:db --on node1=2 --on node2=1 --strict
+  hacore rules add spare proc:batch --avoid node1
+  hacore rules add boot vm:101 --after vm:100 --timeout 120
+  hacore rules add needs-db unit:app --requires unit:db
+  hacore rules add gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
+"""
+
+
+@click.group(invoke_without_command=True, short_help="Show or change rules for placement and start order.")
+@json_option
+@click.pass_context
+def rules(ctx: click.Context, as_json: bool) -> None:
+    """Show the rules; `hacore rules add --help` explains them."""
+    if ctx.invoked_subcommand is None:
+        report = open_cluster().rules()
+        rows = [(id_, report.status_of(id_), _describe(rule), rule.comment) for id_, rule in report.rules.items()]
+        print_answer(mask_document(RULES, dump(report.rules)), format_columns(sorted(rows)) or ["no rules"], as_json)
+
+
+def _describe(rule: Rule) -> str:
+    if isinstance(rule, NodeCheck) and has_inline_secret(rule.check.command or rule.check.http):
+        return f"{' '.join(rule.resources)} where {MASK} passes"
+    return describe_rule(rule)
+
+
+def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
+    nodes: dict[str, int] = {}
+    for text in values:
+        node, _equals, priority = text.partition("=")
+        if ":" in node or (priority and not priority.isdecimal()):
+            raise click.BadParameter(f"'{text}': write NODE or NODE=PRIORITY, such as node1=2")
+        nodes[node] = int(priority or 0)
+    return nodes
+
+
+@rules.command("add", help=ADD_HELP, short_help="Add a rule.")
+@click.argument("id_", metavar="ID")
+@click.argument("sids", metavar="SERVICE...", nargs=-1, required=True, shell_complete=complete_service)
+@click.option(
+    "--on",
+    "nodes",
+    multiple=True,
+    metavar="NODE[=PRIORITY]",
+    callback=_parse_nodes,
+    shell_complete=complete_node,
+    help="Run the services on this node.",
+)
+@click.option("--avoid", multiple=True, metavar="NODE", shell_complete=complete_node, help="Prefer other nodes.")
+@click.option(
+    "--strict", is_flag=True, help="With --on or --avoid: make no exception. With --after: wait without a time limit."
+)
+@click.option(
+    "--after",
+    multiple=True,
+    metavar="SERVICE",
+    shell_complete=complete_service,
+    help="Start the services when this one runs.",
+)
+@click.option(
+    "--requires",
+    multiple=True,
+    metavar="SERVICE",
+    shell_complete=complete_service,
+    help="Start, stop and restart the services with this one.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help="With --after or --requires: the longest wait (default: 300).",
+)
+@click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
+@click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
+@click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")
+@check_options("check", "check-", CheckOfNode)
+@dry_run_option
+@click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
+def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
+    if ":" in id_ and id_ not in sids:
+        raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
+    rule = _make_rule(list(sids), **options)
+    expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
+    verb = "would add" if dry_run else "added"
+    click.echo(f"{verb} {id_}: {_describe(rule)}")
+    for line in describe_moves(expected):
+        click.echo(line)
+    for line in _format_infeasible(expected.infeasible):
+        click.echo(f"not followed: {line}")
+
+
+def _make_rule(sids: list[str], *, strict: bool, if_possible: bool, timeout_s: float | None, **options: Any) -> Rule:
+    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "requires", "check")]
+    nodes, avoid, affinity, after, requires, check = kinds
+    if sum(map(bool, kinds)) != 1:
+        raise click.UsageError(
+            "give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE, --requires SERVICE and a check"
+        )
+    if if_possible and affinity != "negative":
+        raise click.UsageError("--if-possible requires --apart")
+    if strict and (affinity or check):
+        raise click.UsageError("--strict requires --on, --avoid or --after")
+    if timeout_s is not None:
+        if not requires and (strict or not after):
+            raise click.UsageError("--timeout requires --after without --strict, or --requires")
+        options["timeout_s"] = timeout_s
+    if check:
+        return NodeCheck(sids, CheckOfNode(**check), **options)
+    if after or requires:
+        return StartOrder(sids, list(after or requires), strict=strict, restart=bool(requires), **options)
+    if avoid:
+        return NodeAvoidance(sids, list(avoid), strict, **options)
+    if affinity:
+        return ResourceAffinity(sids, affinity, strict=not if_possible, **options)
+    return NodeAffinity(sids, nodes, strict, **options)
+
+
+@rules.command(short_help="Remove a rule.")
+@click.argument("id_", metavar="ID")
+@dry_run_option
+def remove(id_: str, dry_run: bool) -> None:
+    """Remove the rule ID."""
+    report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
+
+
+@rules.command(short_help="Show contradictory or impossible rules.")
+@json_option
+@click.pass_context
+def check(ctx: click.Context, as_json: bool) -> None:
+    """Show which rules cannot be followed, and why. The master ignores them and follows the others.
+
+    \b
+    Exit codes: 0 all rules can be followed; 1 some cannot; 2 usage error.
+    """
+    report = open_cluster().rules()
+    lines = _format_infeasible(report.infeasible) or [f"all {len(report.rules)} rules can be followed"]
+    print_answer({"rules": len(report.rules), "infeasible": report.infeasible}, lines, as_json)
+    ctx.exit(1 if report.infeasible else 0)
+
+
+def _format_infeasible(infeasible: Mapping[str, list[str]]) -> list[str]:
+    return format_columns((id_, reason) for id_, reasons in sorted(infeasible.items()) for reason in reasons)
+
+
+HELP = """Show the documents in the store as they are, and repair invalid parts.
+
+hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
+unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each.
+
+KEY is the document, such as resources. Each PATH is a name or an index in it, from the outside to the inside.
+
+\b
+Examples:
+  hacore document show
+  hacore document show resources proc:web
+  hacore document set resources proc:web max_restart 3
+  hacore document delete settings scheduler
+"""
+
+_path_argument = click.argument("path", nargs=-1)
+
+
+@click.group(help=HELP, short_help="Show documents as they are, and repair invalid parts.")
+def document() -> None:
+    pass
+
+
+@document.command(short_help="Show a document, or a part of it.")
+@click.argument("key", required=False)
+@_path_argument
+@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
+def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
+    """Show the document KEY, or its part at PATH, as JSON. Without KEY, list all documents."""
+    documents = open_cluster().documents()
+    if key is None:
+        click.echo("\n".join(documents.list_keys()))
+    else:
+        print_json(documents.read(key, path, secrets=secrets))
+
+
+@document.command("set", short_help="Replace a part of a document.")
+@click.argument("key")
+@_path_argument
+@click.argument("value")
+@dry_run_option
+def set_part(key: str, path: tuple[str, ...], value: str, dry_run: bool) -> None:
+    """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
+
+    Refused if the document has other invalid parts afterwards than before. Also refused if two services would manage
+    the same thing, or if a service or node may not be removed or moved now.
+    """
+    try:
+        parsed = parse_json(value)
+    except (ValueError, RecursionError):
+        parsed = value
+    open_cluster().documents().replace(key, path, parsed, dry_run=dry_run)
+    _report_part(key, path, "replaced", dry_run=dry_run)
+
+
+def _report_part(key: str, path: tuple[str, ...], effect: str, *, dry_run: bool) -> None:
+    result = f"would be {effect}; nothing was written" if dry_run else effect
+    click.echo(f"{' '.join((key, *path))}: {result}")
+
+
+@document.command(short_help="Delete a part of a document.")
+@click.argument("key")
+@_path_argument
+@dry_run_option
+def delete(key: str, path: tuple[str, ...], dry_run: bool) -> None:
+    """Delete the part of the document KEY at PATH, or the whole document. A deleted setting has its default.
+
+    The documents resources, members and manager/status can only be replaced, because hacore would forget all services
+    or nodes without them.
+
+    If the record of a service is deleted from manager/status, the service is managed like a new one, on its configured
+    node. Make sure that it runs on no other node.
+    """
+    open_cluster().documents().delete(key, path, dry_run=dry_run)
+    _report_part(key, path, "deleted", dry_run=dry_run)
+
+
+@document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")
+@click.option("--off", multiple=True, metavar="NODE", help="Confirm that this node is switched off; may be repeated.")
+@json_option
+@click.pass_obj
+def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
+    """Repair a store on pmxcfs whose files another program has changed, such as the restore of a backup.
+
+    Run this on one node, and leave hacore running. The damaged files are saved on this node, and the newest intact
+    revision is kept. Then the store pauses for 10 s, in which running daemons restore any newer state that they have
+    confirmed. A store that is not damaged is left alone.
+    """
+    from hacore.admin.api import repairs
+
+    repaired = repairs.repair_store(directory, off)
+    lines = [
+        f"{repair.path}: kept revision {repair.revision}; the damaged files are in {repair.copy}" for repair in repaired
+    ]
+    if as_json:
+        print_json([asdict(repair) for repair in repaired])
+    else:
+        click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")

@@ -1,0 +1,190 @@
+"""The commands that show what has happened, and why: ``why`` and ``history``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from textwrap import fill
+from typing import TYPE_CHECKING
+
+import click
+
+from hacore.admin.cli.api_calls import open_cluster
+from hacore.admin.cli.completion import complete_node, complete_service, node_argument, service_argument
+from hacore.admin.cli.options import json_option, places_option
+from hacore.admin.cli.output import format_columns, print_answer
+from hacore.linux.clock import time_of_day_s
+
+if TYPE_CHECKING:
+    from hacore.admin.api.traces import Explainer
+    from hacore.admin.explain.why import Answer
+
+WIDTH = 110
+INDENT = 13 * " "
+MIN_SHOWN_S = 0.005
+"""Shorter times are shown as "at that moment"."""
+
+WHY_HELP = """Explain why something happened, with times and evidence.
+
+The first paragraph is from the store, so it is the same on every node. Traces add what failed first on a node, and the
+lines that show it. The answer names the evidence that it lacks. While the store is down, only traces are used.
+
+Times are in seconds, counted from the explained event. Ids in brackets are rows of the protocol's tables.
+
+\b
+Examples:
+  hacore why fenced node2                  why this node was fenced last
+  hacore why outage node2                  how this node got through its last outage of the store, or crash of its LRM
+  hacore why moved proc:web                why this service moved to another node last
+  hacore why waiting                       what the cluster is waiting for
+  hacore why waiting proc:web              why this service does not start, or what else it waits for
+  hacore why fenced node2 --trace t        the same with other traces: simulated, or copied from several machines
+
+\b
+Exit codes: 0 explained; 1 no such event is known; 2 neither the store nor traces can be read.
+"""
+
+
+@click.group(help=WHY_HELP, short_help="Explain why a node was fenced or a service moved.")
+def why() -> None:
+    pass
+
+
+def _ask(question: Callable[[Explainer], Answer], places: tuple[Path, ...], as_json: bool) -> None:
+    from hacore.admin.api.traces import Explainer
+    from hacore.node.trace.reader import TraceError
+
+    ctx = click.get_current_context()
+    try:
+        answer = question(Explainer(ctx.obj, places))
+    except TraceError as problem:
+        click.echo(f"hacore: {problem}", err=True)
+        ctx.exit(2)
+    print_answer(asdict(answer), _format_answer(answer), as_json)
+
+
+@why.command(short_help="Explain why a node was fenced.")
+@node_argument
+@places_option
+@json_option
+def fenced(node: str, places: tuple[Path, ...], as_json: bool) -> None:
+    """Explain why NODE was fenced last: what failed first, and what followed."""
+    _ask(lambda explainer: explainer.fenced(node), places, as_json)
+
+
+@why.command(short_help="Explain why a node kept or killed its services.")
+@node_argument
+@places_option
+@json_option
+def outage(node: str, places: tuple[Path, ...], as_json: bool) -> None:
+    """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
+    _ask(lambda explainer: explainer.outage(node), places, as_json)
+
+
+@why.command(short_help="Explain why a service moved.")
+@service_argument
+@places_option
+@json_option
+def moved(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
+    """Explain why SERVICE moved to another node last."""
+    _ask(lambda explainer: explainer.moved(sid), places, as_json)
+
+
+@why.command(short_help="Explain what a service or the cluster waits for.")
+@click.argument("sid", metavar="[SERVICE]", default="", shell_complete=complete_service)
+@places_option
+@json_option
+def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
+    """Explain what SERVICE, or the whole cluster, waits for now; with --trace, at the end of the traces."""
+    _ask(lambda explainer: explainer.waiting(sid), places, as_json)
+
+
+def _format_answer(answer: Answer) -> Iterator[str]:
+    from hacore.admin.explain.failures import ASSUMPTIONS
+
+    yield click.style(fill(answer.short, WIDTH), bold=True)
+    if answer.date:
+        yield f"When: {answer.date}"
+    if answer.detail:
+        yield fill(f"From the traces: {answer.detail}", WIDTH)
+    if answer.first:
+        yield f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
+    for sentence in answer.then:
+        yield fill(f"{sentence.at - answer.at:+z9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
+        yield from (INDENT + click.style(place, dim=True) for place in _group_lines(sentence.lines))
+    yield from (fill(f"Missing evidence: {text}.", WIDTH) for text in answer.missing)
+
+
+def _group_lines(lines: tuple[str, ...]) -> list[str]:
+    """Group places by file: FILE:NUMBER,NUMBER."""
+    by_file: dict[str, list[str]] = {}
+    for line in lines:
+        path, _, number = line.rpartition(":")
+        by_file.setdefault(path, []).append(number)
+    return [f"{path}:{','.join(numbers)}" for path, numbers in by_file.items()]
+
+
+def _format_offset(seconds: float) -> str:
+    if abs(seconds) < MIN_SHOWN_S:
+        return "at that moment"
+    side = "before" if seconds < 0 else "after"
+    return f"{abs(seconds):.2f} s {side}"
+
+
+UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+HISTORY_HELP = """List the master's decisions with their reasons, events on the nodes, and the changes by operators.
+
+The history is in the store, so it is the same on every node. Each line names the node that recorded it, or the
+operator's user and host. The configurations of services and fence devices are hidden.
+
+\b
+Examples:
+  hacore history                           the latest entries
+  hacore history proc:web                  those about a service
+  hacore history node2 --since 30d         those about a node, in the last 30 days
+  hacore history --since "2026-12-24 18:00" --limit 1000 --json
+"""
+
+
+def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> float:
+    if text is None:
+        return 0.0
+    if age := re.fullmatch(r"(\d{1,9})([smhd])", text):
+        return max(0.0, time_of_day_s() - int(age[1]) * UNITS_S[age[2]])
+    try:
+        date = datetime.fromisoformat(text.removesuffix(" UTC"))
+    except ValueError:
+        raise click.BadParameter(f"'{text}': write an age, such as 2h or 30d, or a time, such as 2026-12-24") from None
+    return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+
+
+def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
+    return [*complete_service(ctx, parameter, typed), *complete_node(ctx, parameter, typed)]
+
+
+@click.command(help=HISTORY_HELP, short_help="List decisions, and who changed what.")
+@click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
+@click.option(
+    "--since",
+    "since_s",
+    metavar="TIME",
+    callback=_parse_since,
+    help="Omit earlier entries: an age in s, m, h or d, or a date and time in UTC.",
+)
+@click.option(
+    "-n", "--limit", type=click.IntRange(min=1), default=50, show_default=True, help="List only the latest entries."
+)
+@json_option
+def history(subject: str, since_s: float, limit: int, as_json: bool) -> None:
+    report = open_cluster().history(subject, since_s=since_s, limit=limit)
+    rows = [(row.time, f"{row.user}@{row.host}" if row.user else row.host, row.text) for row in report.entries]
+    lines = [f"Missing: {text}." for text in report.missing]
+    if report.omitted:
+        lines.append(f"{report.omitted} earlier entries are not listed; raise --limit.")
+    about = f" about {subject}" if subject else ""
+    lines += format_columns(rows) or [f"The history has no such entries{about}."]
+    print_answer(asdict(report), lines, as_json)

@@ -1,0 +1,196 @@
+"""The commands that run on a node for itself: ``node``, ``notify``, ``relay``, ``replica`` and ``takeover``.
+
+Services and daemons wait for these commands, so this module imports little.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from hacore.admin.cli.options import needs_extra, yes_option
+
+
+@click.command(short_help="Run a node's daemons (the systemd unit does this).")
+@click.argument("name", required=False)
+@click.option("--check", is_flag=True, help="Only check whether this version accepts the configuration.")
+@click.option("--lock", type=int, hidden=True, help="The revision of the node's lock, after a restart in place.")
+@click.pass_obj
+def node(directory: Path, name: str | None, check: bool, lock: int | None) -> None:
+    """Run the daemons of node NAME: watchdog multiplexer, CRM and LRM, restarting them when they exit.
+
+    NAME defaults to the node in DIR/hacore.toml. On real machines, the systemd unit runs this command.
+
+    SIGTERM shuts the node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
+    SIGUSR2 restarts all daemons with the installed version; services keep running.
+    """
+    from hacore.admin.api.store_checks import check_corosync
+    from hacore.admin.cli.status_commands import print_warnings
+    from hacore.node.config.directory import read_members
+    from hacore.node.config.machine import CONFIG_NAME, load_config
+    from hacore.node.runtime.joining import JoiningSupervisor
+    from hacore.node.runtime.programs import PROGRAMS, load_program
+    from hacore.services.registry import SERVICE_TYPES
+
+    config = load_config(directory)
+    name = name or config.node
+    if not name:
+        raise click.ClickException(f"no node name in {directory / CONFIG_NAME}; run `hacore node NAME`")
+    if check:
+        for program in PROGRAMS:
+            load_program(program)
+        for problem in SERVICE_TYPES.load_all()[1]:  # the daemons run all the same, so the exit code is 0
+            click.echo(problem)
+        return
+    # With a lock, services already run below this process, so it must not exit because of a slow store.
+    if lock is None:
+        members = read_members(directory)
+        if name not in members:
+            raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
+        if config.is_pair:
+            from hacore.node.runtime.takeover_host import refuse_second_store
+
+            refuse_second_store(directory)
+        # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
+        print_warnings(check_corosync(directory))
+    JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)
+
+
+@click.command(short_help="Watch the other machine of a pair (a systemd unit does this).")
+@click.pass_obj
+def takeover(directory: Path) -> None:
+    """Continue the store alone when the other machine of a pair is verified to be off, and rejoin after its takeover.
+
+    hacore-takeover.service runs this command. To take over by hand, run `hacore recover`.
+    """
+    with needs_extra("tls"):
+        from hacore.node.runtime.takeover_host import run_takeover
+    run_takeover(directory)
+
+
+NOTIFY_HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:
+
+\b
+  notify = "hacore -C /etc/hacore notify"
+
+List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com): mail, webhooks and over a hundred
+services. The file may contain passwords: chmod 600.
+
+\b
+  mailtos://ha:secret@example.org?smtp=mail.example.org&from=ha@example.org&to=ops@example.org
+  jsons://example.org/hook
+
+By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every event.
+Requires hacore[notify].
+
+\b
+Examples:
+  hacore -C /etc/hacore notify --test      send a test message
+  hacore -C /etc/hacore notify < events    send events given as JSON lines
+"""
+
+
+@click.command(help=NOTIFY_HELP, short_help="Send notifications by mail, chat or webhook.")
+@click.option("--all", "everything", is_flag=True, help="Send every event.")
+@click.option("--test", is_flag=True, help="Send a test message instead of events.")
+@click.pass_obj
+def notify(directory: Path, *, everything: bool, test: bool) -> None:
+    from hacore.admin.api.notifications import URLS_FILE, select_events, send_notification
+
+    lines = ["this is a test"] if test else list(select_events(sys.stdin, everything=everything))
+    if lines:
+        with needs_extra("notify"):
+            send_notification(directory, lines)
+    if test:
+        click.echo(f"sent to all recipients in {directory / URLS_FILE}")
+
+
+FIRST_LISTENER_FD = 3
+"""Where systemd passes the socket (man 3 sd_listen_fds)."""
+
+
+@click.command(short_help="Read the store for the servers (a systemd unit does this).")
+@click.pass_obj
+def relay(directory: Path) -> None:
+    """Read the store for `hacore metrics` and `hacore web`, so that these need neither root nor credentials.
+
+    hacore-relay.socket starts this command. The servers use the socket that the variable HACORE_RELAY names.
+    """
+    from hacore.admin.api.status_reader import run_relay
+
+    if os.environ.get("LISTEN_PID") != str(os.getpid()):
+        raise click.UsageError("this command needs a socket from systemd; run `systemctl start hacore-relay.socket`")
+    run_relay(directory, socket.socket(fileno=FIRST_LISTENER_FD))
+
+
+REPLICA_HELP = """Change the record of which nodes have a current replica of replicated data, such as drbd:r0.
+
+A replica that may have missed a confirmed write is outdated, and its node does not start the service. The replica
+becomes current again by itself, once it is resynchronised. `hacore status` shows all replicas.
+"""
+
+
+ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
+
+Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE, unless
+the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its replica stays
+outdated until you discard its data, and it is resynchronised.
+
+\b
+Example:
+  hacore replica accept-loss drbd:r0 node2
+"""
+
+
+CLAIM_HELP = """Record this node's replica of NAME as the only current one. The device runs this when it loses its peer.
+
+While the store does not answer, or the record is damaged, this command waits. It needs no running daemons.
+
+\b
+Example:
+  hacore replica claim drbd:r0
+
+\b
+Exit codes: 0 this node may write alone; 1 its replica is outdated, or another node needs the data; 2 usage error.
+"""
+
+
+@click.group(help=REPLICA_HELP, short_help="Continue with an outdated replica of replicated data.")
+def replica() -> None:
+    pass
+
+
+@replica.command("accept-loss", help=ACCEPT_HELP, short_help="Continue with an outdated replica, and lose data.")
+@click.argument("name")
+@click.argument("node")
+@yes_option
+def accept_loss(name: str, node: str, yes: bool) -> None:
+    from hacore.admin.cli.api_calls import open_cluster
+
+    cluster = open_cluster()
+    if not yes:
+        click.confirm(f"All writes to {name} that {node} has missed will be lost. Continue?", abort=True)
+    cluster.accept_loss(name, node)
+    click.echo(f"{node} has the only current replica of {name}")
+
+
+@replica.command(help=CLAIM_HELP, short_help="Record this node's replica as the only current one.")
+@click.argument("name")
+@click.option("--node", default="", metavar="NODE", help="This node, if hacore.toml does not name it.")
+@click.pass_obj
+def claim(directory: Path, name: str, node: str) -> None:
+    from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+    from hacore.node.config.machine import load_config
+    from hacore.node.runtime import replica_claims
+
+    config = load_config(directory)
+    node = config.node or node
+    if not node:
+        raise click.UsageError(f"no node name in {directory}/hacore.toml; add --node NODE")
+    with closing(config.store.open(directory, OPERATOR_TIMEOUT_S)) as store:
+        replica_claims.claim(store, node, name, lambda reason: click.echo(f"waiting: {reason}", err=True))

@@ -1,0 +1,181 @@
+"""Options that several commands share."""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial, wraps
+from os import PathLike
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hacore.core.documents.checks import Check
+from hacore.core.protocol.durations import PRESETS
+from hacore.shared_data import find_shared
+
+_SHIPPED_TABLES = (Path("docs/examples"), Path("spec/releases"))
+_SECONDS = click.FloatRange(0)
+_CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
+    "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
+    "http": ("http", "URL", str, "Check with a GET request, whose status must be 200 to 399."),
+    "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
+    "interval_s": ("interval", "SECONDS", _SECONDS, "Time between checks (default: {:g})."),
+    "timeout_s": ("timeout", "SECONDS", _SECONDS, "Time after which a check fails (default: {:g})."),
+    "retries": ("retries", "N", int, "Failures in a row before hacore acts (default: {})."),
+    "start_period_s": (
+        "start-period",
+        "SECONDS",
+        _SECONDS,
+        "Time after a start in which failures do not count (default: {:g}).",
+    ),
+}
+"""For each field of a check: its option, named as in Docker, and the option's metavar, type and help."""
+
+
+def check_options(
+    parameter: str, prefix: str = "", defaults: type[Check] = Check
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add the options ``--<prefix>cmd`` and so on. The command gets those that were given as one argument,
+    ``parameter``: a dictionary by field of :class:`Check`, or None."""
+
+    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(command)
+        def collect(*arguments: Any, **options: Any) -> Any:
+            given = {field: value for field in _CHECK_OPTIONS if (value := options.pop(f"check_{field}")) is not None}
+            return command(*arguments, **options, **{parameter: given or None})
+
+        for field, (name, metavar, kind, text) in reversed(_CHECK_OPTIONS.items()):
+            help_ = text.format(getattr(defaults(command="true"), field))
+            click.option(f"--{prefix}{name}", f"check_{field}", metavar=metavar, type=kind, help=help_)(collect)
+        return collect
+
+    return decorate
+
+
+@contextmanager
+def needs_extra(extra: str) -> Iterator[None]:
+    """Turn a failed import into the advice to install ``hacore[extra]``. Also works as a decorator."""
+    try:
+        yield
+    except ModuleNotFoundError as missing:
+        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[{extra}]") from None
+
+
+no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+cluster_file_argument = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+restart_option = click.option(
+    "--restart",
+    type=click.Choice(("now", "later")),
+    default="later",
+    show_default=True,
+    help="When to restart a service, if a change needs that: now, or at its next start anyway.",
+)
+dry_run_option = click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
+yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+
+
+def _remember_preset(ctx: click.Context, _: click.Parameter, name: str | None) -> None:
+    ctx.meta["timing preset"] = PRESETS[name] if name else {}
+
+
+def _parse_settings(ctx: click.Context, _: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
+    settings: dict[str, Any] = {**ctx.meta.get("timing preset", {})}
+    for text in values:
+        name, equals, value = text.partition("=")
+        try:
+            settings[name.strip()] = json.loads(value)
+        except json.JSONDecodeError:
+            equals = ""
+        if not equals:
+            raise click.BadParameter(f"'{text}': write NAME=NUMBER, such as round_s=0.5")
+    return settings
+
+
+preset_option = click.option(
+    "--preset",
+    type=click.Choice(list(PRESETS)),
+    is_eager=True,
+    expose_value=False,
+    callback=_remember_preset,
+    help="Set outage_s and pause_s: "
+    + ", ".join("{} {outage_s:g} and {pause_s:g}".format(name, **preset) for name, preset in PRESETS.items())
+    + ".",
+)
+timing_option = click.option(
+    "--set",
+    "timing",
+    multiple=True,
+    metavar="NAME=NUMBER",
+    callback=_parse_settings,
+    help="A timing setting, such as round_s=0.5; may be repeated. See `hacore timing`.",
+)
+
+
+def _create_directory(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
+    if path:
+        path.mkdir(parents=True, exist_ok=True)
+    return path
+
+
+trace_option = click.option(
+    "--trace",
+    callback=_create_directory,
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Write the traces of all daemons to DIR; see `hacore trace`.",
+)
+
+
+places_option = click.option(
+    "--trace",
+    "places",
+    multiple=True,
+    type=click.Path(exists=True, path_type=Path),
+    metavar="DIR",
+    help="A directory or file with traces; may be repeated. Default: the traces of -C DIR on this machine.",
+)
+
+
+def _require_tables(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
+    if path:
+        from model_check.checks.table_loader import load_tables
+
+        try:
+            load_tables(path)
+        except Exception as problem:  # a module of the user may raise anything
+            raise click.ClickException(str(problem) or repr(problem)) from None
+    return path
+
+
+class _TablesPath(click.Path):
+    """A file. The paths that the docs give for hacore's examples and releases work in any directory."""
+
+    def convert(self, value: str | PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = Path(value)
+        if path.parent in _SHIPPED_TABLES and not path.exists():
+            shipped = find_shared("spec").parent / path
+            value = shipped.resolve() if shipped.exists() else value
+        return super().convert(value, param, ctx)
+
+
+tables_option = partial(
+    click.option, type=_TablesPath(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
+)
+"""Declares an option whose value is a file with valid tables."""
+
+
+def open_listener(listen: str) -> socket.socket:
+    """Return a listening socket for the value of --listen; on loopback if the value is only a port."""
+    address, _, port = listen.rpartition(":")
+    if not port.isdecimal():
+        raise click.UsageError(f"--listen {listen}: write ADDRESS:PORT, such as 10.0.0.1:9650, or only the port")
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    try:
+        return socket.create_server((address.strip("[]") or "127.0.0.1", int(port)), family=family)
+    except (OSError, OverflowError) as problem:
+        raise click.ClickException(f"cannot listen on {listen}: {problem}") from None

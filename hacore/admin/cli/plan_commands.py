@@ -1,0 +1,387 @@
+"""``hacore plan`` and ``--dry-run``: preview the effect of a change or failure on a copy of the documents.
+
+``hacore drill`` checks what a plan assumes: that the starts succeed.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial, wraps
+from pathlib import Path
+from typing import IO, Any
+
+import click
+
+from hacore.admin.api.cluster import Planner
+from hacore.admin.api.configuration import RequestedState
+from hacore.admin.api.drill import ANSWER_TIMEOUT_S, MOVE_TIMEOUT_S, DrillReport
+from hacore.admin.api.edits import Applied
+from hacore.admin.api.redundancy import Redundancy, check_redundancy
+from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.cli.api_calls import open_cluster, report
+from hacore.admin.cli.completion import node_argument, service_argument
+from hacore.admin.cli.options import cluster_file_argument, json_option, needs_extra
+from hacore.admin.cli.output import format_columns, print_answer, print_json, progress_bar
+from hacore.core.documents.redaction import hide_document
+from hacore.core.documents.rules import parse_rules
+from hacore.core.documents.schema import REQUESTED_STATES, DocumentError, dump
+from hacore.core.manager.dry_run import Plan
+from hacore.core.protocol.requests import JSON
+
+HELP = """Preview the effect of a change or failure (dry run).
+
+Simulates the master on a copy of the cluster's documents, assuming that every start, stop and move succeeds. Lists the
+services that would be moved, started, stopped or recovered, refused commands, services without a node to run on, and
+services that would not leave a node in maintenance or not be recovered.
+Only consequences of the change are listed. For a node that fails or gets a service, the plan also states whether the
+node is reset if it is isolated.
+
+Commands that change the configuration, such as `hacore set`, have --dry-run instead, which accepts all their options.
+
+\b
+Examples:
+  hacore plan node-down node1
+  hacore plan migrate proc:web node2
+  hacore plan rule new-rules.json --json
+  hacore plan failures cluster.toml --nodes 2
+  hacore plan documents > now.json; hacore plan node-down node1 --status now.json
+
+\b
+Exit codes: 0 possible; 1 a command would be refused, or a service would have no node or be left behind;
+  2 usage error.
+"""
+
+STATE_PHRASES = {
+    "migrate": "migrates from {node} to {target}",
+    "relocate": "is relocated from {node} to {target}",
+    "request_start_balance": "will start on {target} instead of {node}",
+    "request_stop": "is stopped on {node}",
+    "freeze": "is frozen on {node}",
+    "error": "is in error on {node}",
+}
+STARTED_FROM = {"new", "request_start", "stopped", "recovery"}
+
+
+@click.group("plan", help=HELP, short_help="Preview the effect of a change or failure (dry run).")
+def plan() -> None:
+    pass
+
+
+def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
+    """Turn a function that gets a planner and returns a plan into a command with --status and --json."""
+
+    @click.option(
+        "--status",
+        "source",
+        type=click.File(),
+        metavar="FILE",
+        help="Use the documents in FILE instead of the cluster's.",
+    )
+    @json_option
+    @wraps(preview)
+    def command(source: IO[str] | None, as_json: bool, **arguments: Any) -> None:
+        plan = preview(_load_planner(source) if source else open_cluster().plan(), **arguments)
+        if as_json:
+            print_json(dump_plan(plan))
+        else:
+            click.echo("\n".join(format_columns(format_plan(plan))) or "nothing would change")
+        click.get_current_context().exit(0 if plan.is_possible else 1)
+
+    return command
+
+
+@plan.command(short_help="Preview the failure of a node.")
+@node_argument
+@_prints_plan
+def node_down(planner: Planner, node: str) -> Plan:
+    """Preview what happens if NODE fails now and is fenced."""
+    return planner.node_down(node)
+
+
+@plan.command(short_help="Preview the maintenance of a node.")
+@node_argument
+@_prints_plan
+def node_maintenance(planner: Planner, node: str) -> Plan:
+    """Preview what happens if NODE is put into maintenance."""
+    return planner.maintenance(node)
+
+
+@plan.command(short_help="Preview the migration of a service.")
+@service_argument
+@node_argument
+@_prints_plan
+def migrate(planner: Planner, sid: str, node: str) -> Plan:
+    """Preview what happens if a service is migrated to NODE."""
+    return planner.migrate(sid, node)
+
+
+@plan.command(short_help="Preview the relocation of a service.")
+@service_argument
+@node_argument
+@_prints_plan
+def relocate(planner: Planner, sid: str, node: str) -> Plan:
+    """Preview what happens if a service is relocated to NODE."""
+    return planner.relocate(sid, node)
+
+
+@plan.command(short_help="Preview a new requested state of a service.")
+@service_argument
+@click.argument("state", type=click.Choice(list(REQUESTED_STATES)))
+@_prints_plan
+def service(planner: Planner, sid: str, state: RequestedState) -> Plan:
+    """Preview what happens if the requested state of a service becomes STATE."""
+    return planner.state(sid, state)
+
+
+@plan.command(short_help="Preview a new service.")
+@service_argument
+@node_argument
+@_prints_plan
+def add(planner: Planner, sid: str, node: str) -> Plan:
+    """Preview what happens if a service is added on NODE with the requested state started."""
+    return planner.add(sid, node)
+
+
+@plan.command(short_help="Preview new placement rules.")
+@click.argument("rules", type=click.File(), metavar="FILE")
+@_prints_plan
+def rule(planner: Planner, rules: IO[str]) -> Plan:
+    """Preview what happens if the rules in FILE are added (JSON: rules by id, or a list of rules with ids)."""
+    return planner.rules(parse_rules(_parse_json(rules), rules.name))
+
+
+@plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
+@cluster_file_argument
+@click.option(
+    "--nodes", "count", type=click.IntRange(1), default=1, show_default=True, help="How many nodes fail at once."
+)
+@json_option
+def failures(path: Path, count: int, as_json: bool) -> None:
+    """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
+
+    Each failure begins with the services where `hacore apply` would put them in an empty cluster. The store needs a
+    majority of the file's store_members, which are its nodes by default. Without store_members, two nodes that both
+    have fence devices count as a pair, of which either takes over.
+
+    \b
+    Exit codes: 0 all survive; 1 a service does not, a rule cannot be followed, or FILE has a mistake; 2 usage error.
+    """
+    with progress_bar() as advance:
+        result = check_redundancy(path, count, advance)
+    print_answer({"is_met": result.is_met, **dump(result)}, _format_redundancy(result, count), as_json)
+    click.get_current_context().exit(0 if result.is_met else 1)
+
+
+def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
+    for id_, reasons in sorted(result.infeasible.items()):
+        yield from (f"rule {id_} is not followed: {reason}" for reason in reasons)
+    for loss in result.losses:
+        when = f"without {' and '.join(loss.nodes)}" if loss.nodes else "even without a failure"
+        yield f"{when}, {loss.reason}: {', '.join(loss.services)} cannot run"
+    survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
+    failed = f"any {count} nodes" if count > 1 else "any node"
+    yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
+    if agents := ", ".join(result.unchecked_agents):
+        yield f"not checked: the parameters of {agents}; to check them, install each agent on this machine"
+    if result.is_pair_assumed:
+        yield "assumed: the nodes are a pair, of which either takes over; otherwise set store_members in the file"
+    elif result.is_store_assumed:
+        yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
+
+
+@plan.command(short_help="Print the cluster's documents, for --status.")
+def documents() -> None:
+    """Print the cluster's documents as JSON, for --status. Values that may be secret are hidden."""
+    seen = read_unchecked(open_cluster().store)
+    print_json({key: hide_document(key, document.value) for key, document in sorted(seen.documents.items())})
+
+
+def _parse_json(source: IO[str]) -> JSON:
+    try:
+        return json.load(source)
+    except (ValueError, RecursionError) as problem:
+        raise DocumentError(f"{source.name} is not valid JSON: {problem}") from None
+
+
+def _load_planner(source: IO[str]) -> Planner:
+    values = _parse_json(source)
+    if not isinstance(values, dict):
+        raise DocumentError(f"{source.name} is not an object of documents by key, as `hacore plan documents` prints it")
+    return Planner.from_documents(values)
+
+
+def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:
+    """Report a change like any operation. After a dry run, print its differences and effects instead of the summary."""
+    if dry_run:
+        report(applied, summary="\n".join(format_change(applied, dry_run=True)))
+    else:
+        report(applied, wait_s, summary)
+
+
+def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
+    """Yield the lines that describe the differences of a change, and its effects."""
+    for difference in applied.differences:
+        yield f"{difference.action} {difference.section} {difference.name}"
+        for key, values in difference.values.items():
+            old, new = ("default" if value is None else json.dumps(value) for value in values)
+            text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
+            yield f"    {key}: {text}" if key else f"    {text}"
+    restarts = (("service", sid, "is restarted") for sid in applied.restarts)
+    without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
+    if effects := format_columns([*restarts, *format_plan(without_resets)]):
+        yield from ("", *effects, "")
+    if dry_run and any(event.kind == "service_added" for event in applied.plan.events):
+        yield "not checked: whether each node has the programs, units and devices of the new services"
+    count = len(applied.differences) or len(applied.restarts)
+    changes = "1 change" if count == 1 else f"{count} changes"
+    if not count:
+        yield "no changes"
+    elif dry_run:
+        yield f"{changes}; nothing was written"
+    else:
+        yield f"{changes} applied"
+
+
+def dump_plan(result: Plan) -> JSON:
+    """Return a plan as --json prints it."""
+    return {**dump(result), "events": [{"event": event.kind, **event.fields} for event in result.events]}
+
+
+def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
+    """Yield the rows that describe a plan."""
+    for warning in result.warnings:
+        yield "warning", "", warning
+    for event in result.events:
+        yield from _format_event(event.kind, event.fields)
+    for sid, text in (*result.doubtful_starts.items(), *result.not_apart.items()):
+        yield "warning", sid, text
+    for sid, reason in result.waiting.items():
+        if sid not in result.stranded:
+            yield "waits", sid, reason
+    for sid, node in result.unplaced.items():
+        yield "no node", sid, f"was on {node}; {result.reasons[sid]}"
+    for sid, reason in result.stranded.items():
+        yield "stays", sid, reason
+    for id_, reasons in sorted(result.infeasible.items()):
+        for reason in reasons:
+            yield "rule", id_, f"not followed: {reason}"
+    for node, forecast in result.resets.items():
+        for clause in forecast.describe():
+            yield "node", node, clause
+    if not result.converged:
+        yield "unstable", "", "no stable placement: services would keep moving"
+
+
+def describe_moves(result: Plan) -> list[str]:
+    """Describe the services that would be moved or stopped, one per line."""
+    events = [event.fields for event in result.events if event.kind == "service_state"]
+    moves = [fields for fields in events if fields["to"] in {"migrate", "relocate", "request_stop"}]
+    return [f"{fields['sid']} {STATE_PHRASES[str(fields['to'])].format(**fields)}" for fields in moves]
+
+
+def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
+    if kind == "service_state" and fields["to"] in STATE_PHRASES:
+        yield "service", fields["sid"], STATE_PHRASES[fields["to"]].format(**{"target": "", **fields})
+    elif kind == "service_state" and fields["to"] == "started" and fields["from"] in STARTED_FROM:
+        yield "service", fields["sid"], f"runs on {fields['node']}"
+    elif kind == "service_recovered":
+        yield "service", fields["sid"], f"is recovered from {fields['node']} on {fields['target']}"
+    elif kind in {"service_added", "service_removed"}:
+        yield "service", fields["sid"], f"is {kind.rpartition('_')[2]}"
+    elif kind == "fence_done":
+        yield "node", fields["node"], "is fenced"
+    elif kind == "node_state" and fields["to"] == "maintenance":
+        yield "node", fields["node"], "is in maintenance"
+    elif kind == "command_refused":
+        yield "refused", fields["command"], fields["reason"]
+
+
+@click.command(short_help="Check or rehearse the failover of a service.")
+@service_argument
+@click.option("--move", is_flag=True, help="Also run it on each standby, and return it. Each move is an outage.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(0),
+    default=ANSWER_TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long the nodes may take to answer.",
+)
+@click.option(
+    "--move-timeout",
+    "move_timeout_s",
+    type=click.FloatRange(0),
+    default=MOVE_TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long a move to a standby may take, including the health check.",
+)
+@json_option
+@click.pass_context
+@needs_extra("tls")
+def drill(ctx: click.Context, sid: str, *, move: bool, timeout_s: float, move_timeout_s: float, as_json: bool) -> None:
+    """Check whether a running service would fail over, together with those that must stay with it.
+
+    Nothing is started or stopped. Each standby checks the units, agents, programs, images, devices, users and secrets
+    of the service. Files are compared with the active node's: those that its settings and units name, those of a unit's
+    package, and /etc/NAME of a unit, agent or program. --json lists them. Files on a disk that the service mounts are
+    left out. OCF agents run validate-all, unless they need that disk.
+
+    \b
+      ready       all checks have passed
+      unverified  something cannot be checked without a start
+      differs     something is not as on the active node
+      not ready   a start would fail
+      no answer   the node is offline, or has not answered in time
+      excluded    by a rule, by maintenance, or for lack of memory
+
+    --move relocates the service to each node with one of the first three verdicts, waits for its health check and
+    for the services that require it, and returns it. Guests are shut down, too, because a failover boots them. After a
+    failure or Ctrl-C, the service returns at once; a second Ctrl-C leaves it where it is. Its failback and rebalancing
+    are off meanwhile.
+
+    Exit codes: 0 each node that is not excluded is ready, or has run the service; 1 otherwise; 2 usage error.
+
+    \b
+    Examples:
+      hacore drill group:shop
+      hacore drill group:shop --move
+    """
+    for number in (signal.SIGTERM, signal.SIGHUP):  # a move of its address may end the operator's session
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, _interrupt_once)
+            ctx.call_on_close(partial(signal.signal, number, signal.SIG_DFL))
+    result = open_cluster().drill(sid, move=move, timeout_s=timeout_s, move_timeout_s=move_timeout_s)
+    print_answer(dump(result), _describe_drill(result, move=move), as_json)
+    ctx.exit(0 if result.passed else 1)
+
+
+def _interrupt_once(*_: object) -> None:
+    """Act like Ctrl-C. The end of a session sends several signals, which must not interrupt the return."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
+def _describe_drill(result: DrillReport, *, move: bool) -> Iterator[str]:
+    rows = [(result.node, "active", f"{', '.join(result.services)}; items to compare: {len(result.compared)}")]
+    for node, standby in result.standbys.items():
+        first, *others = [remark.text for remark in standby.remarks] or [""]
+        rows += [(node, standby.verdict.replace("_", " "), first), *(("", "", text) for text in others)]
+    yield from format_columns(rows)
+    yield from (f"obstacle: {obstacle}" for obstacle in result.obstacles)
+    goal = "healthy" if result.has_health_check else "started"
+    for step in result.moves:
+        outcome = f"failed: {step.problem}" if step.problem else f"{goal} after a downtime of {step.downtime_s} s"
+        yield f"move to {step.node}: {outcome}"
+    if result.moves:
+        yield "Downtimes count from the request. After the failure of a node, add the time that `hacore timing` shows."
+        if not result.has_health_check:
+            yield "The service has no health check, so clients may have waited longer."
+    elif move:
+        yield "Nothing was moved."
+    yield "The drill has passed." if result.passed else "The drill has not passed."

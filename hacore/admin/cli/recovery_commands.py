@@ -1,0 +1,106 @@
+"""The commands for a disaster: ``recover``, ``backup`` and ``restore``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from hacore.admin.cli.options import json_option, needs_extra, yes_option
+from hacore.admin.cli.output import print_answer
+from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
+
+RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
+
+You confirm that all other machines are off. If one of them is running but cut off, services run twice and may corrupt
+data. The command is refused while one answers, and can be repeated after an interruption.
+
+This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore replica
+accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
+
+Afterwards, run `hacore join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
+
+\b
+Examples:
+  hacore recover
+"""
+
+
+@click.command(help=RECOVER_HELP, short_help="Continue on this machine after most others are lost.")
+@yes_option
+@json_option
+@click.pass_obj
+def recover(directory: Path, yes: bool, as_json: bool) -> None:
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.recover import recover_store
+    if not yes:
+        click.confirm("If another machine is running, services will run twice. Are all others off?", abort=True)
+    print_setup(recover_store(directory, print_step), as_json, "run `hacore join LOGIN --replace` on a new one")
+
+
+BACKUP_HELP = """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
+
+FILE also has the secrets that are in use and below DIR, so keep it secret. It has neither the software nor the data of
+your services. An existing file is replaced only if it is a backup.
+
+\b
+Examples:
+  hacore backup /var/backups/cluster.hacore
+"""
+
+
+@click.command(help=BACKUP_HELP, short_help="Save what is needed to rebuild the cluster.")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@json_option
+@click.pass_obj
+def backup(directory: Path, file: Path, as_json: bool) -> None:
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.backup import save_backup
+    saved = save_backup(directory, file)
+    for path in saved.missing_files:
+        print_step(f"warning: the backup lacks {path}; save that file yourself, or keep it below {directory}")
+    text = f"wrote {file} (nodes: {len(saved.nodes)}, services: {len(saved.services)}); keep a copy outside the cluster"
+    print_answer(saved._asdict(), [text], as_json)
+
+
+RESTORE_HELP = """Create a new cluster from the backup FILE, with this empty machine as its first node.
+
+Then run `hacore join` on the other machines. Each service starts when its node has joined.
+
+You confirm that all old machines are off. If they are running but cut off, services run twice. The command is refused
+while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied before it
+joins. The command can be repeated after an interruption. See docs/howto/backup.md.
+
+\b
+Examples:
+  hacore restore cluster.hacore --check
+  hacore restore cluster.hacore
+  hacore restore cluster.hacore --node alpha=10.1.0.1 --node beta=10.1.0.2 --node gamma=10.1.0.3
+"""
+
+
+@click.command(help=RESTORE_HELP, short_help="Rebuild the cluster from a backup, on empty machines.")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
+)
+@click.option("--check", is_flag=True, help="Only check the file, and show its date and its nodes.")
+@yes_option
+@json_option
+@click.pass_obj
+def restore(
+    directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool, as_json: bool
+) -> None:
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.backup import read_backup, restore_backup
+    if not all(address for _, address in nodes):
+        raise click.UsageError("--node needs an address, as in --node alpha=10.0.0.1")
+    saved = read_backup(file)
+    text = f"{file} was made on {saved.made_at:%Y-%m-%d %H:%M} UTC, and has the nodes {', '.join(saved.nodes)}"
+    if check:
+        print_answer({"made_at": saved.made_at.isoformat(), "nodes": saved.nodes}, [text], as_json)
+        return
+    print_step(text)
+    if not yes:
+        click.confirm("If an old machine is running, services will run twice. Are all off?", abort=True)
+    print_setup(restore_backup(directory, saved, dict(nodes), print_step), as_json)

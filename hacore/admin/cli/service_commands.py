@@ -1,0 +1,455 @@
+"""The commands that add, change, stop and remove services, and show their configuration and output."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+from msgspec import to_builtins
+
+from hacore.admin.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
+from hacore.admin.cli.api_calls import open_cluster, wait_option
+from hacore.admin.cli.completion import complete_node, complete_service, service_argument
+from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option
+from hacore.admin.cli.output import format_columns, format_value, print_json
+from hacore.admin.cli.plan_commands import report_change
+from hacore.core.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField
+
+
+def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
+    """Split each ``KEY=VALUE``. The value is parsed as JSON if possible, else kept as text; "" becomes None."""
+    settings: dict[str, Any] = {}
+    for text in texts:
+        key, equals, value = text.partition("=")
+        if not equals or "" in key.split("."):
+            raise click.BadParameter(f"'{text}' is not KEY=VALUE, such as agent=heartbeat:IPaddr2")
+        settings.pop(key, None)  # settings are applied in order
+        settings[key] = _parse_value(value) if value else None
+    return settings or None
+
+
+def _parse_value(value: str) -> Any:
+    try:
+        return msgspec.json.decode(value)
+    except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
+        return value
+
+
+def _parse_member_names(_: click.Context, __: click.Parameter, text: str | None) -> list[str] | None:
+    if text is None:
+        return None
+    return [member.rpartition(":")[2] for member in text.replace(",", " ").split()]
+
+
+def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the option for a setting of services. Its value is None unless it is given."""
+    setting, flag = declared.setting, declared.name.replace("_", "-")
+    if declared.type is bool:
+        default = "yes" if declared.default else "no"
+        return click.option(f"--{flag}/--no-{flag}", default=None, help=f"{setting.help} Default: {default}.")
+    text = f"{setting.help} Default: {declared.default}." if declared.default != "" else setting.help
+    if setting.choices:
+        return click.option(f"--{flag}", type=click.Choice(list(setting.choices)), help=text)
+    kind: Any = declared.type
+    if setting.minimum is not None:
+        kind = click.IntRange(int(setting.minimum)) if declared.type is int else click.FloatRange(setting.minimum)
+    return click.option(f"--{flag}", type=kind, metavar=setting.metavar, help=text)
+
+
+_OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
+    click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
+    click.option(
+        "--members",
+        metavar="SERVICE,...",
+        callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
+        help="All members, in start order (groups only).",
+    ),
+    click.option(
+        "--optional-members",
+        metavar="NAME,...",
+        callback=_parse_member_names,
+        help='All members whose failure or stop leaves the others running; "" for none (groups only).',
+    ),
+    click.option(
+        "--set",
+        "settings",
+        multiple=True,
+        metavar="KEY=VALUE",
+        callback=_parse_settings,
+        help="Type-specific setting; may be repeated. KEY= restores the default.",
+    ),
+    click.option(
+        "--secret",
+        "secrets",
+        multiple=True,
+        metavar="KEY=FILE",
+        callback=lambda _, __, texts: dict(text.partition("=")[::2] for text in texts) or None,
+        help="Variable or parameter that each node reads from FILE.",
+    ),
+    *map(_make_option, SERVICE_SETTINGS.values()),
+    click.option(
+        "--stop-timeout",
+        "stop_timeout_s",
+        type=click.FloatRange(0),
+        metavar="SECONDS",
+        help="Time to stop before the service is killed.",
+    ),
+    check_options("health", "health-"),
+    click.option("--no-healthcheck", is_flag=True, help="Remove the health check."),
+    click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
+)
+
+
+def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that configure a service. Options that are not given are None."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def given(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that were given, as keyword arguments for the API."""
+    health, member = options.pop("health"), options.pop("health_member")
+    if options.pop("no_healthcheck"):
+        if health:
+            raise click.UsageError("--no-healthcheck excludes the options that set a health check")
+        health = {}
+    if member and health is None:
+        raise click.UsageError("--health-member requires another health option, such as --health-tcp")
+    options |= {"member_health": {member.rpartition(":")[2]: health}} if member else {"health": health}
+    return {name: value for name, value in options.items() if value is not None}
+
+
+STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning in REQUESTED_STATES.items())
+
+ADD_HELP = f"""Put a service under management.
+
+NODE is where the service runs now, or where hacore starts it; without --node, hacore chooses one. If the service
+already runs on another node, it is not added, because it would run twice. If it already runs on NODE, it keeps running
+as it is until `hacore restart`.
+The command also reports whether NODE is reset if it is isolated.
+
+SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
+
+\b
+{{types}}
+
+A VALUE that is valid JSON is parsed as JSON; to store a number as text, quote it twice. Other users of this machine can
+read command lines, so pass passwords as --secret KEY=FILE: FILE contains only the password, and must exist on every
+node. KEY is environment.NAME or parameters.NAME.
+
+--ip and --disk put TYPE:NAME into the new group:NAME, or extend the members of a new group. They define the members
+ocf:NAME-ip (IPaddr2, with require_link) and ocf:NAME-disk (Filesystem, with check_level=20), then NAME-ip2 and so on.
+These start first, but after drbd; a service that runs without them is restarted. The interface and the type of the file
+system are looked up on this machine, unless you set NAME-ip.parameters.nic and NAME-disk.parameters.fstype.
+
+The requested states:
+{STATES_HELP}
+\b
+Examples:
+  hacore add proc:web --node node1 --set directory=/srv/web \\
+      --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
+  hacore add proc:db --node node2 --command "cd /srv/db && exec ./db" --stop-timeout 60 --max-restart 3
+  hacore add proc:old --node node1 --command "exec ./old" --state stopped --comment "see ticket 17"
+  hacore add unit:nginx --health-http http://127.0.0.1/
+  hacore add unit:mariadb --ip 192.0.2.8/24 --disk /dev/disk/by-label/db:/var/lib/mysql
+  hacore add unit:backup.timer
+  hacore add ocf:ip --node node1 --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7 \\
+      --set parameters.nic=eth0 --set require_link=eth0
+  hacore add group:shop --node node1 --members unit:redis,proc:app --set app.command="exec ./app"
+  hacore add vm:100 --node pve1 --stop-timeout 300
+"""
+
+SET_HELP = f"""Change the configuration of a service. Options that are not given keep their values.
+
+Timeouts, limits, health checks and the comment take effect at once. All other settings of a type, such as --command,
+take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
+stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
+
+A change of an ocf, unit, container or group service is refused if the new configuration, such as an address, already
+runs on another node.
+
+To change the node of a service, use `hacore migrate` or `hacore relocate`.
+
+The requested states:
+{STATES_HELP}
+\b
+Examples:
+  hacore set proc:web --state stopped     stop it; if its node fails, another one takes it over
+  hacore set proc:web --state disabled    stop it, or reset the state error
+  hacore set proc:web --state started --max-restart 3
+  hacore set proc:web --command "exec ./web --port 8000" --restart now
+  hacore set ocf:ip --set parameters.cidr_netmask=24 --set monitor_timeout_s=
+  hacore set group:shop --health-member db --health-cmd "pg_isready -q" --health-start-period 600
+"""
+
+
+class TypeListingCommand(click.Command):
+    """Its help lists the installed types of service, whose drivers are imported only when the help is shown."""
+
+    @property
+    def help(self) -> str | None:
+        from hacore.services.registry import SERVICE_TYPES
+
+        lines = (f"  {line}" for driver in SERVICE_TYPES.load_all()[0].values() for line in driver.usage)
+        return self._help.replace("{types}", "\n".join(lines))
+
+    @help.setter
+    def help(self, text: str | None) -> None:
+        self._help = text or ""
+
+
+@click.command("add", cls=TypeListingCommand, help=ADD_HELP, short_help="Put a service under management.")
+@click.argument("sid", metavar="SERVICE")
+@click.option(
+    "--node",
+    metavar="NODE",
+    shell_complete=complete_node,
+    help="The node that runs the service now, or on which to start it. Default: chosen by rules and load.",
+)
+@click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
+@click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
+@service_options
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    default=round(CHECK_TIMEOUT_S),
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait until all nodes have checked that the service does not run there already.",
+)
+@dry_run_option
+def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any) -> None:
+    added = open_cluster().add(sid, node, check_timeout_s=wait_s, dry_run=dry_run, **given(options))
+    summary = f"added {added.sid} on {added.node}, requested state {added.requested_state}"
+    if options["ips"] or options["disks"]:
+        summary += f"; its members: {', '.join(added.members)}"
+    report_change(added, summary, dry_run=dry_run)
+    if added.isolation and added.sid not in added.isolation.vetoes:
+        click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
+
+
+@click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")
+@service_argument
+@service_options
+@restart_option
+@click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
+@dry_run_option
+def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any) -> None:
+    if not (options := given(options)):
+        raise click.UsageError(
+            f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
+        )
+    changed = open_cluster().change(sid, restart=restart == "now", check=not no_check, dry_run=dry_run, **options)
+    effect = "" if options.keys() == {"state"} else f"; {_explain_effect(changed, sid, restart)}"
+    report_change(changed, f"{sid}: requested state {changed.requested_state}{effect}", dry_run=dry_run)
+
+
+def _explain_effect(changed: Change, sid: str, restart: str) -> str:
+    names = ", ".join(changed.start_settings)
+    if not names:
+        return "the change takes effect at once"
+    if not changed.was_running:
+        return f"the change of {names} takes effect when it starts"
+    if restart == "now":
+        return f"it is restarted, so that the change of {names} takes effect"
+    return f"the change of {names} takes effect at its next start; to restart it now, run `hacore restart {sid}`"
+
+
+@click.command(short_help="Take a service out of management.")
+@service_argument
+@click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
+@click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0),
+    metavar="SECONDS",
+    help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
+)
+@dry_run_option
+def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
+    """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
+
+    A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
+    or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
+    the types proc and ocf end when hacore.service is stopped on their node.
+
+    The command is refused while the service is being moved or recovered, and while it is frozen. While the service is
+    being stopped, only --stop is accepted.
+
+    \b
+    Examples:
+      hacore remove proc:web --stop
+      hacore remove unit:nginx --leave-running
+    """
+    if stop_first and leave_running:
+        raise click.UsageError("--stop and --leave-running exclude each other")
+    if wait_s is not None and not stop_first:
+        raise click.UsageError("--wait requires --stop")
+    if stop_first:
+        left = open_cluster().remove(sid, if_running="stop", timeout_s=wait_s, dry_run=dry_run)
+        result = f"stopped on {left.node}"
+    else:
+        left = open_cluster().remove(sid, if_running="leave" if leave_running else "refuse", dry_run=dry_run)
+        state = left.state or "not managed"
+        result = f"left unchanged on {left.node} ({state})"
+    lines = [f"{sid} is no longer managed; it was {result}"]
+    lines += (f"removed rule {id_}" for id_ in left.removed_rules)
+    lines += (f"removed {sid} from rule {id_}" for id_ in left.changed_rules)
+    if left.state == "started":
+        lines.append(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
+    report_change(left, "\n".join(lines), dry_run=dry_run)
+
+
+@click.command(short_help="Show the configuration of all services.")
+@click.argument("only", metavar="[SERVICE]", default="", shell_complete=complete_service)
+@json_option
+def config(only: str, as_json: bool) -> None:
+    """Show the configuration of all services, or of one; `hacore status` shows their current states.
+
+    Environment variables and passwords are hidden; `hacore document show resources --secrets` shows them.
+    """
+    resources = to_builtins(open_cluster().config(only))
+    if as_json:
+        print_json(resources)
+        return
+    for sid, fields in resources.items():
+        settings = fields.pop("config")
+        click.echo(sid)
+        shown = {name: value for name, value in fields.items() if value not in ({}, [])} | settings
+        rows = [("", name, format_value(value)) for name, value in shown.items() if value != ""]
+        click.echo("\n".join(format_columns(rows)))
+    if not resources:
+        click.echo("no services are configured; see `hacore add --help`")
+
+
+member_option = click.option(
+    "--member", metavar="NAME", help="Only this member of a group, and the later ones unless it is optional."
+)
+
+
+def _name_subject(sid: str, member: str | None) -> str:
+    return f"{member} of {sid}" if member else sid
+
+
+@click.command(short_help="Start a stopped service.")
+@service_argument
+@member_option
+@wait_option
+@dry_run_option
+def start(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
+    """Start a service; its requested state becomes started. An ignored service is managed again.
+
+    --member undoes `hacore stop --member`, and leaves the requested state of the group as it is.
+
+    \b
+    Example:
+      hacore start proc:web --wait 30
+    """
+    started = open_cluster().start(sid, member=member, dry_run=dry_run)
+    report_change(started, f"{_name_subject(sid, member)}: requested state started", wait_s, dry_run=dry_run)
+
+
+@click.command(short_help="Restart a service on its node.")
+@service_argument
+@member_option
+@wait_option
+@dry_run_option
+def restart(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
+    """Stop a running service and start it again on its node, with its current configuration.
+
+    A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
+    --max-restart times on its node, then on others. The master requests the new start, so the service stays down while
+    no master is elected.
+
+    With --member, changed settings take effect if all changed members are down together. Otherwise a changed optional
+    member stays down until the group is restarted, and a changed required member restarts the group. So does a required
+    member that fails to start.
+
+    \b
+    Examples:
+      hacore restart proc:web --wait 30
+      hacore restart group:pbx --member fail2ban
+    """
+    restarted = open_cluster().restart(sid, member=member, dry_run=dry_run)
+    report_change(restarted, f"{_name_subject(sid, member)}: restart requested", wait_s, dry_run=dry_run)
+
+
+@click.command(short_help="Stop a service within a given time.")
+@service_argument
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(0),
+    metavar="SECONDS",
+    help="Time to stop before the service is killed; 0 kills it immediately. Default: its configured stop timeout.",
+)
+@member_option
+@wait_option
+@dry_run_option
+def stop(sid: str, member: str | None, timeout_s: int | None, wait_s: float | None, dry_run: bool) -> None:
+    """Stop a service; its requested state becomes stopped.
+
+    If its node fails, the service is assigned to another node, but not started. Start it again with
+    `hacore start SERVICE`.
+
+    A member stays stopped until `hacore start --member`, also after a restart or a failover of its group. While a
+    required member is stopped, the health check of the whole group is not run, and the group counts as down for
+    rules with --after or --requires.
+
+    \b
+    Examples:
+      hacore stop proc:web
+      hacore stop proc:web --timeout 120 --wait 130
+      hacore stop group:pbx --member fail2ban
+    """
+    stopped = open_cluster().stop(sid, kill_after_s=timeout_s, member=member, dry_run=dry_run)
+    text = f"{member} of {sid}: requested state stopped" if member else ""
+    report_change(stopped, text, wait_s, dry_run=dry_run)
+
+
+HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
+
+\b
+  proc           its standard output and standard error
+  unit           its journal
+  ocf            the output of its agent, without successful or repeated monitors
+  container      the output of its containers, from the journal
+  libvirt        the log of its QEMU
+  group          the output of all its members; name a member to see only its output
+  other types    hacore's journal entries about it, which include its errors
+
+Logs stay on the node that wrote them. If the service is on another node, the command names that node.
+
+\b
+Examples:
+  hacore logs proc:web -n 100
+  hacore logs unit:nginx -f
+"""
+
+
+@click.command(help=HELP, short_help="Show the output of a service.")
+@service_argument
+@click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
+@click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
+@click.pass_obj
+def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
+    from hacore.admin.api.log_commands import find_log_commands
+
+    *others, last = find_log_commands(
+        directory, sid, lines=lines, follow=follow, warn=lambda text: click.echo(f"warning: {text}", err=True)
+    )
+    for command in others:
+        process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *command])  # ends with the last command
+        if not follow:
+            process.wait()
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the program would inherit
+    os.execvp(last[0], last)  # replaces this process

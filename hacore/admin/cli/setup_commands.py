@@ -1,0 +1,604 @@
+"""The commands that set up, remove and update the machines of a cluster."""
+
+from __future__ import annotations
+
+import re
+import signal
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from functools import partial
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+import click
+
+from hacore.admin.api.members import Membership, create_cluster
+from hacore.admin.api.watchdog_checks import (
+    NEVER_TESTED,
+    RESET_TEST_COMMAND,
+    WatchdogStatus,
+    plan_test,
+    read_watchdog_status,
+    run_feed_test,
+    run_reset_test,
+)
+from hacore.admin.cli.api_calls import open_cluster
+from hacore.admin.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.admin.cli.output import format_columns, print_answer, print_json
+from hacore.admin.cli.status_commands import print_warnings
+from hacore.core.documents.schema import PAIR_SIZE, check_node
+from hacore.core.errors import StoreError
+from hacore.linux.own_process import handle_signals
+from hacore.node.watchdogs.watchdog_info import WatchdogInfo
+
+if TYPE_CHECKING:
+    from hacore.admin.api.setup import Setup
+    from hacore.node.config.credentials import Rotation
+
+JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
+
+LOGIN, such as root@alpha, is any machine of the cluster. This machine gets its certificates and the authority from
+there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
+hacore. A node runs a member of etcd if `hacore create` was given its address, or if etcd has fewer than three.
+
+Join one machine at a time. The command can be repeated after an interruption. It refuses a machine whose etcd is in
+use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.toml names: see `hacore init --help`.
+
+\b
+Examples:
+  hacore join root@alpha
+  hacore join root@alpha --witness      the third machine of a cluster with two nodes
+  hacore join root@alpha --replace      in place of a dead machine with the same name and address
+  hacore join --replace                 repair this machine's etcd member; its data is kept aside
+  hacore join --invitation beta.json    without ssh; see `hacore member invite --help`
+"""
+
+
+@click.command(help=JOIN_HELP, short_help="Make this machine a node or a witness of a cluster.")
+@click.argument("login", required=False)
+@click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore member invite`; - for stdin.")
+@click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
+@click.option("--witness", is_flag=True, help="Run only a member of etcd.")
+@click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
+@yes_option
+@json_option
+@click.pass_obj
+def join(
+    directory: Path,
+    *,
+    login: str | None,
+    file: BinaryIO | None,
+    name: str | None,
+    witness: bool,
+    replace: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    from hacore.node.config.machine import load_config
+    from hacore.node.config.template import find_host_name
+
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.invitation import fetch_invitation, invite_itself, parse_invitation
+        from hacore.admin.api.setup.join import join_cluster
+    if login and file:
+        raise click.UsageError("give either LOGIN or --invitation")
+    if name and not login:
+        raise click.UsageError("--name requires LOGIN")
+    if replace and not yes:
+        if file and not file.seekable():
+            raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
+        click.confirm(
+            "If another machine with this name is running, its services will run twice. Continue?", abort=True
+        )
+    invitation = parse_invitation(file.read(), file.name) if file else None
+    if login:
+        invitation = fetch_invitation(login, name or find_host_name())
+    elif replace and not file and (invitation := invite_itself(directory)):
+        witness = not load_config(directory).node
+    print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step), as_json)
+
+
+def print_step(step: str) -> None:
+    click.echo(step, err=True)
+
+
+def print_setup(setup: Setup, as_json: bool, next_step: str = "run `hacore join` on the next one") -> None:
+    if not as_json:
+        print_warnings(setup.warnings)
+    lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
+    if setup.etcd_members:
+        lines.append(f"etcd runs on {', '.join(setup.etcd_members)}")
+    if setup.lacks_machines:
+        lines.append(f"the cluster cannot survive the loss of a machine yet; {next_step}")
+    print_answer(setup._asdict() | {"warnings": [asdict(warning) for warning in setup.warnings]}, lines, as_json)
+
+
+MEMBER_HELP = """Add nodes to the running cluster, remove them, or replace their machines.
+
+`hacore join` adds or replaces a node by itself, and also sets up its machine.
+
+\b
+Examples:
+  hacore member add delta        then start hacore on delta
+  hacore member remove gamma     first move its services away and stop hacore on gamma
+  hacore member replace beta     on the new machine, when the old one is off
+"""
+
+
+@click.group(help=MEMBER_HELP, short_help="Add nodes to the cluster, or remove them.")
+def member() -> None:
+    pass
+
+
+@member.command()
+@click.argument("node")
+@dry_run_option
+def add(node: str, dry_run: bool) -> None:
+    """Add NODE to the cluster. Start hacore on it afterwards.
+
+    On pmxcfs, join the Proxmox VE cluster first. corosync's timeouts grow with each node, and this command refuses a
+    timing that has become too short for them.
+    """
+    print_membership(open_cluster().add_member(node, dry_run=dry_run), dry_run=dry_run)
+
+
+@member.command()
+@click.argument("node")
+@dry_run_option
+def remove(node: str, dry_run: bool) -> None:
+    """Remove NODE from the cluster. This is refused while services may run on it.
+
+    Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off.
+    """
+    print_membership(open_cluster().remove_member(node, dry_run=dry_run), dry_run=dry_run)
+
+
+@member.command(short_help="Make this machine NODE, in place of one that is off.")
+@click.argument("node")
+@yes_option
+def replace(node: str, yes: bool) -> None:
+    """Make this machine NODE, and confirm that the machine that was NODE is powered off.
+
+    A node belongs to one machine, so that a clone cannot run its services a second time. Run this as root on a new
+    machine, or after replacing a mainboard or a network card. A reboot needs no confirmation.
+
+    This is refused while the old machine writes heartbeats. If that machine is running but cut off, its services will
+    run twice and may corrupt data.
+    """
+    cluster = open_cluster()
+    cluster.check_member(node)
+    if not yes:
+        click.confirm(f"If the old {node} is still running, its services will run twice. Is it off?", abort=True)
+    click.echo(f"{node} belongs to this machine: {cluster.replace_member(node)}")
+
+
+@member.command(short_help="Print what a machine needs to join, without ssh.")
+@click.argument("name")
+@click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True, type=ip_address)
+@click.pass_obj
+def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...]) -> None:
+    """Print the certificates and passwords with which the machine NAME can join. List all its IP addresses.
+
+    Run this on any machine of the cluster. `hacore join LOGIN` does so over ssh. The output gives root on
+    all nodes, so keep it secret, and delete it after use.
+
+    \b
+    Examples:
+      hacore member invite beta 10.0.0.2 | ssh root@beta hacore join --invitation -
+      (umask 077; hacore member invite beta 10.0.0.2 > beta.json)
+    """
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.invitation import invite
+    if sys.stdout.isatty():
+        raise click.UsageError("an invitation is secret; redirect it to a file, or pipe it to `hacore join`")
+    click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
+
+
+def print_membership(membership: Membership, as_json: bool = False, *, dry_run: bool = False) -> None:
+    if not as_json:
+        print_warnings(membership.warnings)
+    answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
+    nodes = ", ".join(membership.nodes)
+    text = f"the cluster would have the nodes {nodes}; nothing was written" if dry_run else f"cluster nodes: {nodes}"
+    print_answer(answer, [text], as_json)
+
+
+CREATE_HELP = """\
+Create a cluster, with this machine as its first node. Run `hacore join` on the other machines afterwards.
+
+With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's kernel
+module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give addresses
+to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an interruption. It
+refuses a machine whose etcd is in use.
+
+Without addresses, it only writes the nodes and the timing to the existing store that DIR/hacore.toml names: see
+`hacore init --help`. It refuses an etcd without TLS or users, unless hacore.toml accepts that risk. On pmxcfs, it
+derives election_s from corosync's timeouts, and refuses a timing that is too short for them.
+
+On etcd, services survive a network outage of 8 s by default, and a failover takes about 17 s. The presets are made for
+etcd; `hacore timing --preset NAME` compares them, and the timing can be changed later.
+
+\b
+Examples:
+  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
+  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness --preset fast
+  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --pair devices.toml
+  hacore create --node pve1 --node pve2 --node pve3           in an existing store
+"""
+
+
+def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the name and address of each node; the address is "" if none is given."""
+    nodes = []
+    for text in values:
+        name, equals, address = text.partition("=")
+        try:
+            nodes.append((name, str(ip_address(address)) if equals else ""))
+        except ValueError:
+            raise click.BadParameter(f"'{address}' is not an IP address; write {name}=10.0.0.1") from None
+    return nodes
+
+
+@click.command(help=CREATE_HELP, short_help="Create a cluster, with this machine as its first node.")
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    required=True,
+    callback=parse_nodes,
+    metavar="NAME[=ADDRESS]",
+    help="A node, with the IP address of its etcd member; repeat for each one.",
+)
+@click.option("--witness", is_flag=True, help="With two nodes: a third machine will join as a witness.")
+@click.option(
+    "--pair",
+    "pair_file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
+)
+@preset_option
+@timing_option
+@json_option
+@click.pass_obj
+def create(
+    directory: Path,
+    *,
+    nodes: list[tuple[str, str]],
+    witness: bool,
+    pair_file: Path | None,
+    timing: dict[str, Any],
+    as_json: bool,
+) -> None:
+    if witness and pair_file:
+        raise click.UsageError("give either --witness or --pair")
+    if pair_file or any(address for _, address in nodes):
+        with needs_extra("tls"):
+            from hacore.admin.api.setup.create import create_first_node
+        if len(nodes) == PAIR_SIZE and not (witness or pair_file):
+            raise click.ClickException(
+                "two machines alone survive no failure; add --witness if a third machine will join as a witness, or "
+                "--pair FILE if each can switch the other off: docs/howto/two-machines.md"
+            )
+        print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file), as_json)
+    else:
+        print_membership(create_cluster(directory, [name for name, _ in nodes], timing), as_json)
+
+
+INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
+
+`hacore create` and `hacore join` do this by themselves, unless you use an existing etcd or pmxcfs.
+
+An existing file is not overwritten. Review the new file, then run `hacore doctor`. NAME defaults to the host name. This
+machine's own etcd member is written first, so you can run the same command on all machines.
+
+With --tls, make certificates and passwords for etcd and hacore instead, on one machine for all nodes. The result is one
+archive per node in DIR/authority, and the commands that install them are printed. Certificates are valid for two years;
+`hacore doctor` warns 60 days before they expire. To renew them, use --rotate. Nothing has to be stopped:
+
+\b
+  --rotate certificates        new certificates of the same authority. etcd and hacore use them
+                               as soon as they are installed.
+  --rotate new-authority       the same from a new authority. The old one remains valid.
+  --rotate drop-old-authority  the old authority is no longer trusted. Run this after the new
+                               certificates are installed and etcd has been restarted on all nodes.
+
+\b
+Examples:
+  hacore -C /etc/hacore init --tls --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
+  hacore -C /etc/hacore init --endpoint https://10.0.0.1:2379 --endpoint https://10.0.0.2:2379 \\
+         --endpoint https://10.0.0.3:2379
+  hacore -C /etc/hacore init --engine pmxcfs
+  hacore init --print
+"""
+
+HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
+ENGINES = ("etcd", "pmxcfs", "sqlite")
+ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
+
+
+def _parse_node_addresses(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
+    """Return the addresses of each node."""
+    nodes = {}
+    for text in values:
+        name, _equals, addresses = text.partition("=")
+        check_node(name)
+        nodes[name] = addresses.split(",")
+        if wrong := [address for address in nodes[name] if not _is_host(address)]:
+            raise click.BadParameter(f"'{wrong[0]}' is not an IP address or DNS name; write {name}=10.0.0.1")
+    return nodes
+
+
+def _is_host(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return HOST_NAME.fullmatch(text) is not None
+    return True
+
+
+@click.command(help=INIT_HELP, short_help="Write hacore.toml; make or renew certificates.")
+@click.argument("node", metavar="[NAME]", required=False)
+@click.option("--engine", type=click.Choice(ENGINES), default="etcd", show_default=True, help="The store to use.")
+@click.option("--endpoint", "endpoints", multiple=True, metavar="URL", help="URL of an etcd member; repeatable.")
+@click.option("--tls", is_flag=True, help="Make certificates and passwords for all nodes.")
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NAME=ADDRESS[,ADDRESS...]",
+    callback=_parse_node_addresses,
+    help="With --tls: a node, with its IP addresses and DNS names; repeatable.",
+)
+@click.option("--rotate", type=click.Choice(ROTATIONS), help="With --tls: renew the certificates of all nodes.")
+@click.option("--print", "only_print", is_flag=True, help="Print the file instead of writing it.")
+@click.pass_obj
+def init(
+    directory: Path,
+    *,
+    node: str | None,
+    engine: str,
+    endpoints: tuple[str, ...],
+    tls: bool,
+    nodes: dict[str, list[str]],
+    rotate: Rotation | None,
+    only_print: bool,
+) -> None:
+    from hacore.node.config.template import format_config, write_config
+
+    if tls:
+        _make_credentials(directory, nodes, rotate)
+        return
+    if nodes or rotate:
+        raise click.UsageError("--node and --rotate require --tls")
+    if endpoints and engine != "etcd":
+        raise click.UsageError("--endpoint requires --engine etcd")
+    text = format_config(directory, node=node, endpoints=endpoints, engine=engine)
+    if only_print:
+        click.echo(text, nl=False)
+    else:
+        path = write_config(directory, text)
+        click.echo(f"wrote {path}; review it, then run `hacore -C {directory} doctor`")
+
+
+def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
+    if bool(nodes) == bool(rotation):
+        raise click.UsageError("--tls requires either --node NAME=ADDRESS for each node, or --rotate")
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.invitation import list_machines
+        from hacore.node.config.credentials import create_credentials, is_authority_shared, rotate_credentials
+    if rotation and is_authority_shared(directory):
+        try:
+            nodes = list_machines(directory)
+        except StoreError as problem:
+            if rotation != "certificates":  # a machine that is left out would lose the store
+                raise
+            print_step(f"{problem}; if a machine is missing below, run this command there, too")
+    made = rotate_credentials(directory, rotation, nodes) if rotation else create_credentials(directory, nodes)
+    click.echo(f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}")
+    click.echo("  Keep this directory secret, and back it up.")
+    click.echo(f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}")
+    for line in format_columns((f"{node}.tar", ", ".join(names)) for node, names in made.names.items()):
+        click.echo(f"  {line}")
+    click.echo("install each archive on its node, as root:")
+    for node in made.names:
+        click.echo(f"  ssh root@{node} tar -xC / < {made.home / node}.tar")
+    if not rotation:
+        click.echo("then give etcd these certificates and its users: docs/etcd.md")
+    elif rotation != "certificates":
+        click.echo("then restart etcd, on one node after the other, because it reads ca.pem only when it starts:")
+        for node in made.names:
+            click.echo(f"  ssh root@{node} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'")
+
+
+UPDATE_HELP = """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
+
+The update is refused unless the store answers, a master is elected, no service of NODE is moving or in state error, and
+no other node is being updated. The master then freezes the node's services, and the LRM releases its watchdog and
+exits. After COMMAND, all daemons of hacore restart with the installed version, and the services are managed again.
+Finally, the command checks that the node has returned to its previous state.
+
+While COMMAND runs, the services of NODE are neither monitored nor recovered. So it must not prompt, and must finish in
+time (`timeout 300 apt-get -y ...`). If `hacore update` itself is killed, the LRM restarts immediately while COMMAND
+continues.
+
+--installed runs no command, and only restarts the daemons in this way. The Debian package does that after its upgrade.
+It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
+
+--rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a node;
+{node} stands for its name. Without --via, all nodes must run on this machine.
+
+\b
+Examples:
+  hacore update alpha -- timeout 300 apt-get -y upgrade
+  hacore update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
+  hacore update alpha --clear      clear the marker of an interrupted update
+
+\b
+Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
+  (COMMAND failed, or the node is not back to its previous state).
+"""
+
+
+@click.command(help=UPDATE_HELP, short_help="Run a package update while services keep running.")
+@click.argument("node", required=False)
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
+@click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
+@click.option("--via", metavar="PREFIX", help='Command prefix to reach a node, such as "ssh {node}".')
+@click.option("--installed", is_flag=True, help="Restart the daemons with the version that is installed already.")
+@click.option("--clear", is_flag=True, help="Clear the marker that an interrupted update of NODE left behind.")
+@json_option
+@click.pass_obj
+def update(
+    directory: Path,
+    *,
+    node: str | None,
+    command: tuple[str, ...],
+    rolling: bool,
+    via: str | None,
+    installed: bool,
+    clear: bool,
+    as_json: bool,
+) -> None:
+    from hacore.admin.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
+
+    if rolling and node:  # --rolling takes no NODE, so this is the first word of COMMAND
+        command = (node, *command)
+    steps: list[str] = []
+    report = steps.append if as_json else partial(click.echo, err=True)
+    if installed:
+        if node or rolling or via or clear:
+            raise click.UsageError("run `hacore update --installed`")
+        switch_to_installed(directory, report)
+        if as_json:
+            print_json({"steps": steps})
+    elif clear:
+        if not node or command or rolling or via:
+            raise click.UsageError("run `hacore update NODE --clear`")
+        clear_update_marker(directory, node)
+        click.echo(f"{node}: update marker cleared")
+    elif not command:
+        raise click.UsageError("run `hacore update NODE -- COMMAND...` or `hacore update --rolling -- COMMAND...`")
+    elif rolling:
+        nodes = update_all_nodes(directory, command, via)
+        print_answer({"nodes": nodes}, [f"updated: {', '.join(nodes)}"], as_json)
+    elif via:
+        raise click.UsageError("--via requires --rolling")
+    else:
+        assert node
+        update_node(directory, node, command, report)
+        if as_json:
+            print_json({"node": node, "steps": steps})
+
+
+WATCHDOG_HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
+
+hacore.toml selects one of them: `device = "/dev/watchdog0"` in its section `[watchdog]`, or "auto". Without this
+section the nodes have emulated watchdogs, as in a local cluster of `hacore local up`.
+
+\b
+Exit codes: 0 the watchdog can be used; 1 it cannot, and one line gives the reason; 2 usage error.
+"""
+
+
+STATUS_HELP = """Show all watchdogs of this machine, and which one hacore uses, or would use.
+
+"auto" prefers a watchdog that `hacore watchdog test --reset` has seen to reset this machine, then hardware, then
+softdog. If there is no watchdog, this names the modules that would drive one here.
+
+\b
+Examples:
+  hacore watchdog status
+  hacore watchdog status --json | jq -r .uses
+"""
+
+
+TEST_HELP = """Test a watchdog: open it, set its timeout and read it back, feed it, close it.
+
+DEVICE is by default the one that hacore uses according to `hacore watchdog status`. The machine is not affected, unless
+this command is killed (SIGKILL) during the few seconds that it takes: the watchdog then resets the machine.
+
+With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
+closes it. Only this proves that a watchdog works. The result is on disk: `hacore watchdog status` shows it after the
+reset, and hacore does not use a watchdog that has failed.
+
+\b
+Examples:
+  hacore watchdog test
+  hacore watchdog test /dev/watchdog1 --timeout 30
+  hacore watchdog test --reset --yes
+"""
+
+
+@click.group("watchdog", help=WATCHDOG_HELP, short_help="Show and test this machine's watchdogs.")
+def watchdog() -> None:
+    pass
+
+
+@watchdog.command(help=STATUS_HELP, short_help="Show all watchdogs, and which one is used.")
+@json_option
+@click.pass_obj
+def status(directory: Path, as_json: bool) -> None:
+    report = read_watchdog_status(directory)
+    print_answer(report.to_json(), _format_report(report), as_json)
+    if report.problem:
+        raise click.ClickException(report.problem)
+
+
+def _format_report(report: WatchdogStatus) -> Iterator[str]:
+    if report.devices:
+        rows = [("device", "identity", "driver", "timeout", "takes", "state", "nowayout", "held by", "last test")]
+        yield from format_columns(rows + [_format_device(info, report.held_by[info.path]) for info in report.devices])
+        yield ""
+    used = report.uses or "none of them"
+    yield f"hacore uses {used}: {report.why}"
+    if report.uses and not report.tested and not report.problem:
+        yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
+    if report.warning:
+        yield f"WARNING: {report.warning}"
+    if not report.devices or report.warning:
+        yield f"Modules that may drive a watchdog here: {', '.join(report.modules)}"
+
+
+def _format_device(device: WatchdogInfo, held_by: list[str]) -> tuple[str, ...]:
+    least_s = device.min_timeout_s or 1
+    most = f"{device.max_timeout_s} s" if device.max_timeout_s else "any"
+    return (
+        str(device.path),
+        _format_value(device.identity),
+        _format_value(device.driver),
+        "?" if device.timeout_s is None else f"{device.timeout_s} s",
+        f"{least_s} s to {most}",
+        {None: "?", True: "armed", False: "disarmed"}[device.active],
+        {None: "?", True: "yes", False: "no"}[device.nowayout],
+        ", ".join(held_by) or "no process",
+        str(device.reset_test or NEVER_TESTED),
+    )
+
+
+@watchdog.command(help=TEST_HELP, short_help="Open, feed and close a watchdog, or let it reset the machine.")
+@click.argument("device", required=False, type=click.Path(path_type=Path))
+@click.option(
+    "--timeout", "timeout_s", type=click.IntRange(1), help="Seconds; default: the cluster's hardware_s, or 10."
+)
+@click.option("--reset", is_flag=True, help="Let it reset this machine.")
+@click.option("--yes", is_flag=True, help="Do not ask before a reset.")
+@json_option
+@click.pass_obj
+def test(directory: Path, *, device: Path | None, timeout_s: int | None, reset: bool, yes: bool, as_json: bool) -> None:
+    device, seconds = plan_test(directory, device, timeout_s)
+    if reset and not yes:
+        click.confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", abort=True)
+    with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
+        if reset:
+            run_reset_test(device, seconds, lambda text: click.echo(text, err=True))
+        seen = asdict(run_feed_test(device, seconds))
+    print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()), as_json)
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, list):
+        return ", ".join(map(_format_value, value)) or "-"
+    return "?" if value is None else str(value)

@@ -1,0 +1,724 @@
+"""One snapshot of the cluster as operators see it: the input of :mod:`hacore.admin.explain.conditions`.
+
+Nothing here reads a clock, a file or the network. The fields of the structs are keys of ``hacore status --json``.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Literal, NamedTuple, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hacore.admin.explain.document_repair import advise_repair
+from hacore.core.documents.checks import DISABLED, FAILED, STUCK, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.node_reports import (
+    COPIES_REPORT,
+    HANGS_REPORT,
+    REPLICAS_REPORT,
+    ReplicaReport,
+    ServiceProblem,
+    describe_defects,
+    describe_failed_check,
+    find_problem,
+    read_current,
+    reports_on_new_service,
+    summarize_health,
+)
+from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
+from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
+    PAIR_KEY,
+    RESOURCES,
+    SETTINGS,
+    UNREADABLE,
+    Admitted,
+    Command,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Status,
+    admitted_of,
+    commands_of,
+    lrm_key,
+    lrm_of,
+    member_key,
+    members_of,
+    resources_of,
+    settings_of,
+    status_of,
+)
+from hacore.core.documents.service_facts import Describer
+from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
+from hacore.core.evidence.detached_parts import assign_roles
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.manager.dry_run import (
+    describe_held_starts,
+    find_blocked_services,
+    find_conflicts,
+    find_delayed_returns,
+    find_shared_nodes,
+    read_memory,
+)
+from hacore.core.manager.node_checks import NO_REPORT, read_checks
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, is_from_this_boot
+from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
+from hacore.core.manager.start_order import describe_waits
+from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.requests import Busy, Health, Snapshot
+
+
+class MasterStatus(Struct, frozen=True):
+    """The manager lock. Its owner ``node`` may be dead, unless it is ``active``: seen to renew the lock."""
+
+    node: str | None
+    active: bool
+    token: int
+    renewals: int
+    last_seen_s: float | None
+    """The age of the last master's heartbeat."""
+
+
+class LrmMode(Struct, frozen=True):
+    """The mode that an LRM has reported last, and the number of its request for release."""
+
+    mode: str | None
+    generation: int
+
+
+class NodeLock(Struct, frozen=True):
+    """The lock of a node. The token grows whenever the lock is taken."""
+
+    owner: str | None
+    token: int
+    peers: tuple[str, ...]
+    """The nodes that extend the lease without the store. Only they can determine that the lock has expired."""
+    grace_s: float
+    """Unless 0: after this additional time, any node can."""
+
+
+class NodeCheckStatus(Struct, frozen=True):
+    """A check on one node. ``state`` is ``passing``, ``failing``, ``unknown`` if it cannot be run, or ``pending``."""
+
+    state: str
+    problem: str | None
+
+
+class NodeStatus(Struct, frozen=True):
+    """A node. ``state`` is a state of the node table; None until a master has seen the node.
+
+    While there are neither services nor a master, the age of the node's heartbeat decides whether it is online.
+    """
+
+    state: str | None
+    member: bool
+    maintenance_requested: bool
+    lrm: LrmMode | None
+    lock: NodeLock
+    heartbeat: int
+    """The store's revision of the last heartbeat."""
+    last_seen_s: float | None
+    """The age of the heartbeat. It compares the clocks of two machines, so it is for display only."""
+    refused_machines: list[str]
+    """Other machines that have lately tried to run as this node."""
+    memory_limit_bytes: int | None
+    """How much memory its services may declare; None if its size is unknown."""
+    memory_declared_bytes: int
+    """How much those have declared that run there, or are about to."""
+    checks: dict[str, NodeCheckStatus] = {}
+    """By name; empty while the node is offline, or cannot run services."""
+
+
+class PartStatus(Struct, frozen=True):
+    """A part of a group, and how often it has failed while the others ran."""
+
+    id: str
+    exits: int
+    state: str
+    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopped`` or ``unknown``.
+    While its group runs without it, also ``failed``, or ``stuck`` if it cannot be stopped."""
+    health: str | None
+    """As for a service."""
+    health_reason: str | None
+    problem: str | None = None
+    """Why an optional or stopped part has failed, is stuck, or cannot be monitored."""
+    optional: bool = False
+    requested: Literal["started", "stopped", "restarted"] = "started"
+    """What an operator has requested for this part, or for a required one before it."""
+
+    @property
+    def name(self) -> str:
+        return self.id.partition(":")[2]
+
+
+class ServiceStatus(Struct, frozen=True):
+    """A service. ``state`` is a state of the service table; None if the service is ignored or not processed yet."""
+
+    state: str | None
+    node: str
+    target: str | None
+    """The node to which the service is moving."""
+    requested: str | None
+    """The configured state; None if the configuration was removed or is invalid."""
+    running: bool
+    """Whether a current report shows that the service runs. False also if that is unknown."""
+    has_health_check: bool
+    """Whether the service or one of its parts has one."""
+    health: str | None
+    """``starting``, ``healthy``, ``unhealthy``, or ``unknown`` if the check cannot be run; None while no check runs.
+    A group has the worst health of its parts."""
+    health_reason: str | None
+    unmonitored: str | None
+    """Why a failure would not be noticed now: ``ignored``, ``disarmed``, ``frozen``, ``error``, ``monitor fails``,
+    or ``no process`` if the service or a part has neither a process nor a health check."""
+    followed: bool
+    """Whether a new service was moved to its node without hacore."""
+    restart: Literal["needed", "requested"] | None
+    """Set while the service runs with an older configuration."""
+    failed_nodes: list[str]
+    failed_cycles: int
+    """How often the start has failed on every available node."""
+    problem: str | None
+    """Why the service cannot be started or monitored at present."""
+    last_failure: str | None
+    exits: int
+    """Unexpected exits on all nodes."""
+    members: list[PartStatus]
+    maintenance_node: str | None
+    """The node to which the service returns after maintenance."""
+    request_id: str | None
+    outcome: str | None
+    """The LRM's answer to the master's current request."""
+    comment: str
+    returns_to: str | None
+    """The preferred node, while the return is delayed because that node has failed recently."""
+    failed_move: str | None
+    """The failure that delays a move."""
+    start_order: str | None
+    """Why the service waits for another one."""
+    busy: Busy | None
+    """The lock of an operation outside hacore, such as a backup."""
+    shortage: str | None
+    """How much memory the service lacks to start, or to leave its node."""
+    node_check: str | None
+    """For which node checks the start waits."""
+    replica_wait: str | None
+    """For which node the recovery waits, because no other has a current replica."""
+    conflict: str | None
+    """Why the master does not admit the service, or its change."""
+    found: dict[str, str]
+    """For a new service, by other node: whether the service runs there; "" until the node reports."""
+
+
+class SecondCopy(Struct, frozen=True):
+    """The last copy of a service that was found on a wrong node; see
+    :class:`hacore.core.documents.schema.CopyReport`."""
+
+    service: str
+    node: str
+    may_run: bool
+    problem: str
+    state: str
+    at_s: float
+    count: int
+    members: list[str] = []
+
+
+class ReplicaStatus(Struct, frozen=True):
+    """The replica on ``node`` of the data ``name``, which ``service`` uses."""
+
+    name: str
+    service: str
+    node: str
+    is_current: bool
+    """Whether the store's record allows a start on that node."""
+    device: ReplicaReport | None
+    """The node's own view; None while the node is offline, or has no report."""
+    problem: str | None
+    """Why the node cannot inspect its device."""
+
+
+class InvalidDocument(Struct, frozen=True):
+    """The part at ``path`` of a document cannot be used until the command ``repair`` is run."""
+
+    document: str
+    path: tuple[str | int, ...]
+    reason: str
+    blocks: bool
+    """Whether nothing is started, stopped or recovered meanwhile."""
+    repair: str
+
+
+class LocalPower(Struct, frozen=True):
+    """Whether each node of a local cluster is "on" or "off". Empty for real clusters."""
+
+    power: dict[str, str]
+
+
+class ProblemText(NamedTuple):
+    """Why a service cannot be started or monitored, and what comes next. Only the latter changes with time."""
+
+    text: str
+    outlook: str = ""
+
+
+@dataclass(frozen=True)
+class ClusterView:
+    """All that is known of a cluster at one moment. Each property is computed on first use."""
+
+    unchecked: Snapshot
+    """All documents, including their invalid parts."""
+    time_of_day_s: float
+    has_master: bool = True
+    """False if the manager lock was observed, and is not renewed."""
+    local_cluster: LocalPower | None = field(default_factory=lambda: LocalPower({}))
+    """None for a local cluster that is not running."""
+    describe: Describer | None = None
+    """Describes a configuration. Without it, only the conflicts are known that the master has recorded."""
+    extenders: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By node that has answered a ping: the nodes that extend its lease."""
+    etcd: EtcdHealth | None = None
+
+    @cached_property
+    def snapshot(self) -> Snapshot:
+        """The valid parts of the documents. Read them with functions such as ``resources_of``."""
+        return DocumentFilter().apply(self.unchecked)
+
+    @cached_property
+    def manager(self) -> Status:
+        """The master's document."""
+        return status_of(self.snapshot)
+
+    @cached_property
+    def resources(self) -> Mapping[str, Resource]:
+        """The configuration of each service."""
+        return resources_of(self.snapshot)
+
+    @cached_property
+    def admitted(self) -> Mapping[str, Admitted]:
+        """The definitions that the master has admitted."""
+        return admitted_of(self.snapshot)
+
+    @cached_property
+    def rules(self) -> CompiledRules:
+        return compile_rules(rules_of(self.snapshot), members_of(self.snapshot))
+
+    @cached_property
+    def commands(self) -> list[Command]:
+        """The commands that no master has processed yet."""
+        return commands_of(self.snapshot).queue
+
+    @cached_property
+    def timing(self) -> Timing:
+        return timing_or_default(self.snapshot)
+
+    @cached_property
+    def master(self) -> MasterStatus:
+        lock = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY])
+        age_s = self._get_heartbeat_age_s(lock.owner or self.manager.master)
+        return MasterStatus(lock.owner or None, self.has_master, lock.token, lock.renewals, age_s)
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether the cluster has only two machines, of which either may take over."""
+        return bool(self.snapshot[PAIR_KEY].value)
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether there is anything to manage. Otherwise no master is elected."""
+        return bool(self.resources or self.manager.services or self.commands or self.manager.disarm)
+
+    @cached_property
+    def invalid(self) -> list[InvalidDocument]:
+        """The parts of documents that cannot be used, including :attr:`invalid_timing`."""
+        parts = [
+            InvalidDocument(part.key, part.path, part.reason, part.blocks, advise_repair(self.unchecked, part))
+            for part in find_invalid_parts(self.unchecked)
+        ]
+        return [*parts, self.invalid_timing] if self.invalid_timing else parts
+
+    @cached_property
+    def invalid_timing(self) -> InvalidDocument | None:
+        """Why the timing cannot be used, if so. Daemons read it when they start."""
+        try:
+            Timing.from_settings(settings_of(self.snapshot).timing)
+        except TimingError as problem:
+            reason, repair = f"{problem}; no node can start", "hacore settings set timing.NAME="
+            return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
+        return None
+
+    @cached_property
+    def second_copies(self) -> list[SecondCopy]:
+        return [
+            SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count, copy.members)
+            for node in sorted(members_of(self.snapshot))
+            for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()
+        ]
+
+    @cached_property
+    def replicas(self) -> list[ReplicaStatus]:
+        return list(list_replicas(self.snapshot))
+
+    # -------------------------------------------------------------------------------------------------------- nodes
+
+    @cached_property
+    def nodes(self) -> dict[str, NodeStatus]:
+        """The members, and the other nodes that the master has a record of."""
+        snapshot, nodes = self.snapshot, {}
+        checks = read_checks(snapshot).by_check
+        for node, (limit_bytes, declared_bytes) in sorted(read_memory(snapshot).items()):
+            lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
+            reports = {name: by_node.get(node, NO_REPORT) for name, by_node in checks.items()}
+            results = {
+                name: NodeCheckStatus(report.state, None if report.state == "passing" else report.describe(name, node))
+                for name, report in reports.items()
+            }
+            nodes[node] = NodeStatus(
+                state=self.get_node_state(node),
+                member=node in members_of(snapshot),
+                maintenance_requested=node in self.manager.maintenance,
+                lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
+                lock=NodeLock(lock.owner or None, lock.token, lock.peers, lock.grace_s),
+                heartbeat=snapshot[heartbeat_key(node)].revision,
+                last_seen_s=self._get_heartbeat_age_s(node),
+                refused_machines=find_refused_machines(snapshot, node, self.time_of_day_s),
+                memory_limit_bytes=limit_bytes,
+                memory_declared_bytes=declared_bytes,
+                checks=results if self.is_online(node) and not describe_defects(snapshot, node) else {},
+            )
+        return nodes
+
+    @cached_property
+    def absent_members(self) -> list[str]:
+        """The members that are not online."""
+        return [node for node in members_of(self.snapshot) if not self.is_online(node)]
+
+    @cached_property
+    def unsearched_members(self) -> list[str]:
+        """The members that will not search for a new service. Before the first master, their heartbeats decide."""
+        if self.manager.nodes:
+            return self.absent_members
+        ages_s = {node: self._get_heartbeat_age_s(node) for node in self.absent_members}
+        return [node for node, age_s in ages_s.items() if age_s is None or age_s >= self.timing.offline_s]
+
+    @cached_property
+    def silent_lock_holders(self) -> list[str]:
+        """The nodes that may hold their lock without renewing it."""
+        holders = [name for name, node in self.nodes.items() if node.lock.owner == name]
+        return [node for node in holders if not self.has_master or self.get_node_state(node) == "unknown"]
+
+    def is_online(self, node: str) -> bool:
+        """Whether the node is in operation, in maintenance or not."""
+        return self.get_node_state(node) in HEALTHY_NODE_STATES
+
+    def get_node_state(self, node: str) -> str | None:
+        """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
+        state, age_s = self.manager.nodes.get(node), self._get_heartbeat_age_s(node)
+        is_idle = not (self.manager.services or self.snapshot[RESOURCES].value or self.master.node)
+        if is_idle and age_s is not None and state in {None, "unknown", "online", "maintenance"}:
+            alive = "maintenance" if node in self.manager.maintenance else "online"
+            return alive if age_s < self.timing.offline_s else "unknown"
+        return state
+
+    def _get_heartbeat_age_s(self, node: str) -> float | None:
+        """Return how long ago the node wrote its heartbeat, by its own time of day; None if that is unknown."""
+        heartbeat = self.snapshot[heartbeat_key(node)].value
+        at_s = heartbeat.get("at_s") if isinstance(heartbeat, dict) else None
+        return round(max(0.0, self.time_of_day_s - at_s), 1) if isinstance(at_s, int | float) else None
+
+    # ----------------------------------------------------------------------------------------------------- services
+
+    @cached_property
+    def services(self) -> dict[str, ServiceStatus]:
+        """The configuration of each service, combined with the master's record of it; either may be missing."""
+        snapshot, manager, services = self.snapshot, self.manager, {}
+        returns, waits, held = find_delayed_returns(snapshot), describe_waits(snapshot), describe_held_starts(snapshot)
+        checks, conflicts = read_checks(snapshot), self._explain_admissions()
+        exits = sum((Counter(self.lrms[node].exits) for node in manager.nodes), Counter[str]())
+        for sid in sorted({*self.resources, *manager.services}):
+            resource = self.resources.get(sid)
+            record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
+            lrm = self.lrms[record.node]
+            current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
+            outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
+            if lrm.is_paused(sid):
+                outcome = None  # it dates from before the lock
+            health = summarize_health(parts) if record.state == "started" else None
+            replica_wait = checks.explain_replica_wait(sid, manager)
+            part_ids = resource.part_ids() if resource else ()
+            is_in_doubt = bool(part_ids) and outcome == "success" and _is_success_in_doubt(snapshot, sid, record, lrm)
+            new_parts = _describe_new_parts(resource, lrm.versions.get(sid, 0))
+            report = (None, {}) if is_in_doubt else (outcome, new_parts | parts)
+            members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
+            services[sid] = ServiceStatus(
+                state=record.state or None,
+                node=record.node,
+                target=record.target or None,
+                requested=resource.state if resource else None,
+                running=is_reported_running(snapshot, manager, sid, lrm),
+                has_health_check=bool(resource and (resource.health or resource.member_health)),
+                health=health.state if health else None,
+                health_reason=(health and health.reason) or None,
+                unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
+                followed=record.followed,
+                restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
+                failed_nodes=record.failed_nodes,
+                failed_cycles=record.failed_cycles,
+                problem="; ".join(filter(None, self.problems.get(sid, ()))) or None,
+                last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
+                exits=exits[sid],
+                members=list(_add_requests(sid, members, resource, record, lrm)) if resource and members else [],
+                maintenance_node=record.maintenance_node or None,
+                request_id=record.request_id or None,
+                outcome=lrm.results.get(record.request_id),
+                comment=resource.comment if resource else "",
+                returns_to=returns.get(sid),
+                failed_move=_describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
+                start_order=waits.get(sid),
+                busy=lrm.busy.get(sid),
+                shortage=get_reason(self.rejections.get(sid, ()), ROOM) or None,
+                node_check=None if replica_wait else held.get(sid),
+                replica_wait=replica_wait or None,
+                conflict=conflicts.get(sid),
+                found=reports_on_new_service(snapshot, manager, sid),
+            )
+        return services
+
+    @cached_property
+    def shared_nodes(self) -> dict[str, str]:
+        """By service: the others on its node from which it is kept apart if possible."""
+        return find_shared_nodes(self.snapshot)
+
+    @cached_property
+    def restart_blockers(self) -> dict[str, str]:
+        """By node: a service that cannot be frozen, and may keep its state for ever."""
+        return {it.node: sid for sid, it in self.manager.services.items() if it.state == "error"}
+
+    @cached_property
+    def rejections(self) -> dict[str, list[Rejection]]:
+        """By service that needs a node and has no candidate: why the online nodes cannot take it."""
+        return find_blocked_services(self.snapshot)
+
+    @cached_property
+    def problems(self) -> dict[str, ProblemText]:
+        """By service: why it cannot be started or monitored at present."""
+        lrms, problems = {node: self.lrms[node] for node in self.manager.nodes}, {}
+        for sid, record in self.manager.services.items():
+            if record.state == "new":
+                if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
+                    problems[sid] = ProblemText(failed_check)
+            elif stop := self._describe_failing_stop(sid, record):
+                problems[sid] = stop
+            elif problem := find_problem(lrms, record, sid, self.timing):
+                problems[sid] = _describe_problem(sid, problem, record, self.time_of_day_s)
+            elif record.failed_nodes:
+                problems[sid] = ProblemText(f"{sid} could not be started on {', '.join(record.failed_nodes)}")
+            elif record.failed_cycles and record.state == "started":
+                problems[sid] = ProblemText(f"{sid} could not be started on any node")
+        return problems
+
+    def _describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
+        """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
+        lrm = self.lrms[record.node]
+        problem = lrm.problems.get(sid)
+        if not (problem and problem.is_for_shutdown) or lrm.mode == "active":
+            return None
+        if not has_current_report(self.snapshot, self.manager, record.node):
+            return None
+        text = f"{sid} cannot be stopped for the shutdown of {record.node}, so the stop is retried: {problem.reason}"
+        return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {record.node}`")
+
+    @cached_property
+    def lrms(self) -> dict[str, LrmStatus]:
+        """The status of the LRM of each node that the master's document or a service names."""
+        nodes = {*self.manager.nodes}
+        nodes.update(resource.node for resource in self.resources.values())
+        nodes.update(record.node for record in self.manager.services.values())
+        return {node: lrm_of(self.snapshot, node) for node in nodes}
+
+    def get_started_version(self, sid: str) -> int:
+        """Return the version of its configuration with which a managed service was started on its node."""
+        return self.lrms[self.manager.services[sid].node].versions.get(sid, 0)
+
+    def _explain_admissions(self) -> dict[str, str]:
+        """Return why services or their changes are held back, and the conflicts between admitted services."""
+        conflicts = find_conflicts(self.snapshot, self.describe) if self.describe else {}
+        texts = {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()}
+        for sid, reason in self.manager.held_back.items():
+            subject = f"the change of {sid}" if sid in self.manager.services else sid
+            texts[sid] = f"{subject} is held back: {conflicts.get(sid, reason)}"
+        return texts
+
+
+def has_current_report(snapshot: Snapshot, status: Status, node: str) -> bool:
+    """Whether the status of the node's LRM counts: the node is online, owns its lock, and has reported in this boot."""
+    return (
+        status.nodes.get(node) in HEALTHY_NODE_STATES
+        and Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
+        and is_from_this_boot(snapshot, lrm_key(node), node)
+    )
+
+
+def is_reported_running(snapshot: Snapshot, status: Status, sid: str, lrm: LrmStatus) -> bool:
+    """Whether ``lrm``, the status of the service's node, is current, and confirms the start and the last check."""
+    record = status.services.get(sid)
+    if record is None or not record.running or not has_current_report(snapshot, status, record.node):
+        return False
+    return lrm.results.get(record.request_id) == "success" and not _is_success_in_doubt(snapshot, sid, record, lrm)
+
+
+def _is_success_in_doubt(snapshot: Snapshot, sid: str, record: ServiceRecord, lrm: LrmStatus) -> bool:
+    """Whether the service may have ended since its last check, without a new result."""
+    if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
+        return True
+    return lrm.is_paused(sid) or sid in HANGS_REPORT.read(snapshot, record.node)
+
+
+def timing_or_default(snapshot: Snapshot) -> Timing:
+    """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
+    try:
+        return Timing.from_settings(settings_of(snapshot).timing)
+    except TimingError:
+        return Timing()
+
+
+def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
+    """Yield the replicas of all services. The last report of an offline node only shows where replicas are."""
+    status = status_of(snapshot)
+    for sid, name in sorted((sid, name) for sid, names in status.replicas.items() for name in names):
+        current = read_current(snapshot, name)
+        reports = {
+            node: report for node in members_of(snapshot) if (report := REPLICAS_REPORT.read(snapshot, node).get(name))
+        }
+        named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
+        for node in sorted({*named, *reports, *(current or ())}):
+            report = reports.get(node) if status.nodes.get(node) in {"online", "maintenance"} else None
+            device, problem = (None, report) if isinstance(report, str) else (report, None)
+            yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
+
+
+_DOWN_STATES = {it: it for it in (WAITING, "stopped", FAILED, STUCK)} | {DISABLED: "stopped", UNOBSERVED: "unknown"}
+"""The state that is shown for each state that a node reports of a part that does not work."""
+
+
+def _add_requests(
+    sid: str, parts: Sequence[PartStatus], resource: Resource, record: ServiceRecord, lrm: LrmStatus
+) -> Iterator[PartStatus]:
+    """Yield the parts with the operator's settings and open requests for them."""
+    ids, restarts = resource.part_ids(), resource.member_restarts.items()
+    roles = assign_roles(ids, resource.optional_members, resource.stopped_members)
+    pending = [
+        name for name, number in restarts if record.running and lrm.versions.get(member_key(sid, name)) != number
+    ]
+    requests = dict.fromkeys(assign_roles(ids, resource.optional_members, pending).disabled, "restarted")
+    requests |= dict.fromkeys(roles.disabled, "stopped")
+    for part in parts:
+        yield replace(part, optional=part.id in roles.optional, requested=requests.get(part.id, "started"))
+
+
+def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:
+    """Return the parts that were added since the group's start as unobserved: its outcome does not cover them."""
+    added = resource.added_versions if resource else {}
+    return {part: Health(UNOBSERVED, is_detached=True) for part, version in added.items() if version > started_version}
+
+
+def _build_part(
+    part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
+) -> PartStatus:
+    """Return the status of one part of a group."""
+    # Nodes report only parts that have a check or do not run. The others are in the state of their group.
+    health = parts.get(part)
+    if record.state in NOT_RUNNING_STATES:
+        return PartStatus(part, exits, "stopped", None, None)
+    if health and health.state in _DOWN_STATES:
+        is_awaited = record.state == "started" or health.state != WAITING
+        state = _DOWN_STATES[health.state] if is_awaited else "stopped"
+        return PartStatus(part, exits, state, None, None, health.reason or None)
+    if health and record.state == "started":
+        return PartStatus(part, exits, "running", health.state, health.reason or None)
+    states = {it.state for it in parts.values() if not it.is_detached}
+    runs = "stopped" in states or (record.state == "started" and (outcome == "success" or "waiting" in states))
+    return PartStatus(part, exits, "running" if runs else "unknown", None, None)
+
+
+def _explain_unmonitored(
+    manager: Status, resource: Resource | None, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
+) -> str | None:
+    """Return why a failure of the service would not be noticed; None if it would."""
+    reasons = {
+        "ignored": resource is not None and resource.state == "ignored",
+        "disarmed": manager.disarm is not None and record.state in {"freeze", ""},
+        "frozen": record.state == "freeze",
+        "error": record.state in {"error", UNREADABLE},
+        "monitor fails": (record.state, outcome) == ("started", "unknown"),
+        "no process": record.state == "started" and is_unmonitored(parts),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), None)
+
+
+def _find_pending_restart(
+    resource: Resource | None, record: ServiceRecord, started_version: int
+) -> Literal["needed", "requested"] | None:
+    """Return "requested" or "needed" if the service runs with an older version of its configuration."""
+    if resource is None or not record.running:
+        return None
+    if started_version < resource.restart_version:
+        return "requested"
+    return "needed" if started_version < resource.version else None
+
+
+def _describe_failed_move(sid: str, record: ServiceRecord) -> str:
+    """Return why the last move has failed, and what hacore does about it."""
+    reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
+    return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
+
+
+def _describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, time_of_day_s: float) -> ProblemText:
+    """Return what is wrong with the service, and what hacore does about it."""
+    node, reason = problem.node, problem.reason
+    if problem.is_cleanup:
+        text = f"{sid} has failed on {node} and cannot be stopped, so the stop is retried: {reason}"
+        return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {node}`")
+    if problem.next_attempt_at_s is None:
+        return ProblemText(f"{sid} cannot be monitored on {node}, so it is left running and checked again: {reason}")
+    if not problem.has_start_failed:
+        return ProblemText(f"{sid} has failed on {node}, so it is started again: {reason.removeprefix(f'{sid}: ')}")
+    where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [node])
+    wait_s = problem.next_attempt_at_s - time_of_day_s
+    when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
+    text = f"{sid} could not be started on {where}; last failure on {node}: {reason}"
+    return ProblemText(text, f"next attempt {when}")
+
+
+Samples: TypeAlias = Iterator[tuple[str, list[str], float]]
+"""Each sample has the name of a metric, the values of its labels, and a value."""
+
+
+def list_state_samples(nodes: Mapping[str, NodeStatus], services: Mapping[str, ServiceStatus]) -> Samples:
+    """Yield the metrics that only an active master keeps up to date."""
+    for name, node in nodes.items():
+        yield "hacore_node_state", [name, node.state or "unseen"], 1
+        if node.memory_limit_bytes is not None:
+            yield "hacore_node_memory_limit_bytes", [name], node.memory_limit_bytes
+            yield "hacore_node_memory_declared_bytes", [name], node.memory_declared_bytes
+        for check, result in node.checks.items():
+            yield "hacore_node_check_passing", [name, check], result.state == "passing"
+        if node.lrm:
+            yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
+    states = {sid: service.state or service.requested or "new" for sid, service in services.items()}
+    for state, count in Counter(states.values()).items():
+        yield "hacore_services", [state], count
+    for sid, service in services.items():
+        yield "hacore_service_state", [sid, service.node, states[sid]], 1
+        if service.state == "started":
+            yield "hacore_service_running", [sid], service.running
+            yield "hacore_service_monitored", [sid], not service.unmonitored and service.health != "unknown"
+            for member in service.members:
+                yield "hacore_member_running", [sid, member.id], member.state == "running"
+        if service.health:
+            yield "hacore_service_health", [sid, service.health], 1

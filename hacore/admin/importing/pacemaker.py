@@ -1,0 +1,184 @@
+"""Translates a Pacemaker CIB. This file reads the nodes, the cluster properties and the status, and calls the rest.
+
+tests/system/importing compares the result with Pacemaker's own scheduler.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from math import inf
+from pathlib import Path
+
+from hacore.admin.importing.cib_constraints import CibConstraints
+from hacore.admin.importing.cib_document import Cib, CibElement, NamedValues, choose_name, parse_flag, parse_xml
+from hacore.admin.importing.cib_fencing import translate_fencing
+from hacore.admin.importing.cib_resources import CibResources, Primitive, read_size
+from hacore.admin.importing.cib_rules import CibRules
+from hacore.admin.importing.cib_services import CibServices
+from hacore.admin.importing.translation import Translation
+from hacore.core.documents.schema import PAIR_SIZE
+
+GENERAL_DIFFERENCES = (
+    "hacore monitors every resource each 5 s (timing.monitor_s), whatever its interval. It calls only start, stop, "
+    "monitor and validate-all. A timeout that is not set has hacore's default; systemd limits a unit's start.",
+    "failed starts are retried for ever. Crashes count for 300 s; without a migration-threshold, the third one moves "
+    "the service. No cleanup is needed: with failback, it returns after timing.failback_delay_s.",
+    "among equally preferred nodes, hacore may choose another one, and moves no running service to even out the load.",
+    "every node needs a watchdog, which sbd must release.",
+)
+INTERNAL_PROPERTIES = (
+    *("dc-version", "cluster-infrastructure", "cluster-name", "last-lrm-refresh", "have-watchdog"),
+    *("expected-quorum-votes", "cluster-recheck-interval", "cluster-ipc-limit"),
+    *("pe-error-series-max", "pe-warn-series-max", "pe-input-series-max", "stop-orphan-actions"),
+    *("election-timeout", "crmd-integration-timeout", "crmd-finalization-timeout", "enable-acl"),
+)
+DIFFERENT_PROPERTIES = {
+    "(stonith|fencing)-enabled": ("true", "fencing cannot be switched off: a lost node is reset by its watchdog"),
+    "(stonith|fencing)-action": ("off poweroff", "a node that a device has fenced stays off"),
+    "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": (
+        "",
+        "hacore has its own; see `hacore timing`",
+    ),
+    "no-quorum-policy": ("suicide fence", "a node that is cut off from the majority is reset by its watchdog"),
+    "startup-fencing|concurrent-fencing": ("true", "every lost node that has services is fenced at once"),
+    "(batch|migration|node-action)-limit": ("", "the setting max_workers limits the operations of each node"),
+    "stop-orphan-resources": ("", "`hacore remove` has the options --stop and --leave-running"),
+    "priority-fencing-delay": ("0", "in a pair, the first node by name wins, whatever it runs"),
+    "maintenance-mode": ("false", "hacore manages the services as soon as you apply this file"),
+    "symmetric-cluster": ("true", "the rules forbid only today's nodes, so extend them before you add a node"),
+    "start-failure-is-fatal": ("true", "a failed start is repeated once on its node (max_restart)"),
+    "placement-strategy": (
+        "default",
+        "only memory is a limit; it is read as MiB, and nodes report their own. No service is stopped to make room",
+    ),
+}
+"""By a pattern of names: the values that hacore follows anyway, and what it does for the others."""
+FOREIGN_SECTIONS = {
+    "alerts": ("hacore does not call alert agents", "use `hacore notify`"),
+    "acls": ("hacore has no roles", "give readers a read-only configuration, as in docs/production.md"),
+}
+
+
+def translate_cib(path: Path, content: bytes) -> Translation:
+    """Return the translation of a CIB. Raises MalformedSourceError."""
+    cib = Cib(parse_xml(path, content))
+    result = cib.result
+    result.general_differences += GENERAL_DIFFERENCES
+    result.settings["shutdown_policy"] = "migrate"
+    _read_nodes(cib)
+    resources = CibResources(cib)
+    constraints = CibConstraints(cib, resources)
+    services = CibServices(cib, resources.primitives, constraints, _find_running(cib, resources.primitives))
+    CibRules(cib, constraints, services).write()
+    services.compare_dependencies()
+    services.compare_colocations()
+    translate_fencing(cib, resources.primitives)
+    if len(result.nodes) == PAIR_SIZE and len(result.fence_devices) < PAIR_SIZE:
+        text = "two nodes need a fence device each (docs/howto/two-machines.md), or a witness in store_members"
+        result.differ(cib.configuration.origin, ("nodes",), "two-nodes", text)
+    _read_properties(cib)
+    for section in cib.configuration.find(*FOREIGN_SECTIONS):
+        for element in section.children:
+            cib.refuse(element, section.tag, *FOREIGN_SECTIONS[section.tag])
+    for section in cib.configuration.find("rsc_defaults", "op_defaults"):
+        section.is_judged = not services.parts
+        result.accept(section.origin, text="each service inherits them")
+    cib.refuse_unread()
+    return result
+
+
+def _read_nodes(cib: Cib) -> None:
+    result = cib.result
+    for element in cib.configuration.follow("nodes", "node"):
+        if element.get("type", "member") not in {"member", "normal"}:
+            cib.refuse(element, "remote", "hacore has only full nodes and witnesses", "run `hacore join` there")
+            continue
+        name = _add_node(cib, element.get("uname", element.id), element)
+        if memory_mib := read_size(cib, NamedValues([element], "utilization"))[0]:
+            result.node_memory[name] = f"{memory_mib}M"
+        attributes = NamedValues([element], "instance_attributes")
+        _read_node_modes(cib, name, attributes)
+        for key, pairs in attributes.pairs.items():
+            if key not in {"standby", "maintenance"}:
+                cib.refuse(pairs[0], "rule", "hacore has no node attributes", "name the node in rules")
+    if not cib.nodes:
+        named = [each.attributes["node"] for each in cib.configuration.walk() if "node" in each.attributes]
+        for name in named or ["node1", "node2", "node3"]:
+            _add_node(cib, name, cib.configuration)
+        result.differ(cib.configuration.origin, ("nodes",), "no-nodes", "the CIB lists no nodes; correct these names")
+
+
+def _add_node(cib: Cib, uname: str, element: CibElement) -> str:
+    if uname not in cib.nodes:
+        label = re.sub("[^a-z0-9]", "-", uname.lower().partition(".")[0]).strip("-")
+        cib.nodes[uname] = choose_name(label or "node", cib.result.nodes)
+        cib.result.nodes.append(cib.nodes[uname])
+    if cib.nodes[uname] == uname:
+        cib.result.accept(element.origin, ("nodes",))
+    else:
+        cib.result.differ(element.origin, ("nodes",), "renamed", f"its name in hacore is {cib.nodes[uname]}")
+    return cib.nodes[uname]
+
+
+def _read_node_modes(cib: Cib, node: str, attributes: NamedValues) -> None:
+    advice = {"standby": f"first run `hacore node-maintenance enable {node}`", "maintenance": "run `hacore disarm`"}
+    for name, alternative in advice.items():
+        if attributes.parse(name, parse_flag, False):
+            cib.result.refuse(attributes.locate(name), name, "a cluster file has no states of nodes", alternative)
+
+
+def _read_properties(cib: Cib) -> None:
+    properties = cib.properties
+    for name, (pair, *_) in properties.pairs.items():
+        found = [row for pattern, row in DIFFERENT_PROPERTIES.items() if re.fullmatch(pattern, name)]
+        if name in INTERNAL_PROPERTIES:
+            cib.accept(pair, "only Pacemaker needs it")
+        elif found and properties.get(name).lower() not in found[0][0].split():
+            cib.result.differ(pair.origin, ("settings",), "property", found[0][1])
+        elif pair.is_read:
+            cib.result.accept(pair.origin, ("settings",))
+
+
+def _find_running(cib: Cib, primitives: list[Primitive]) -> dict[Primitive, set[str]]:
+    """Return the nodes on which each primitive may be active, or for DRBD promoted, by the history in the status."""
+    by_id, running = {each.id: each for each in primitives}, defaultdict(set)
+    for status in cib.root.find("status"):
+        cib.accept(status, "it gives the node of each running service; past failures are left out")
+    states = cib.root.follow("status", "node_state")
+    if not states:
+        text = "this CIB has no status, so hacore chooses the nodes. For running services, use `cibadmin --query`."
+        cib.result.general_differences.append(text)
+    unames = {each.id: each.get("uname") for each in cib.configuration.follow("nodes", "node")}
+    for state in states:
+        node = state.get("uname") or unames.get(state.id, state.id)
+        if node in cib.nodes:
+            _read_node_modes(
+                cib, cib.nodes[node], NamedValues(state.find("transient_attributes"), "instance_attributes")
+            )
+        if state.get("in_ccm") in {"false", "0"} and state.get("expected") == "down":
+            continue
+        for history in state.follow("lrm", "lrm_resources", "lrm_resource"):
+            primitive = by_id.get(history.id) or by_id.get(history.id.rpartition(":")[0])
+            if primitive and _is_active(history, needs_promotion=primitive.kind == "drbd"):
+                running[primitive].add(node)
+    return running
+
+
+def _is_active(history: CibElement, *, needs_promotion: bool) -> bool:
+    """Whether the last operation may have left the resource active. A pending one has the call id -1."""
+
+    def rank(operation: CibElement) -> float:
+        call = operation.parse("call-id", int, 0)
+        return inf if call < 0 else call
+
+    is_active = False
+    for operation in sorted(history.find("lrm_rsc_op"), key=rank):
+        name, code = operation.get("operation"), operation.parse("rc-code", int, -1)
+        if name in {"stop", "migrate_to", "demote"}:
+            is_active = code != 0
+        elif name == "monitor" and code in {0, 7, 8, 190, 191}:
+            is_active = code in {8, 191} or (code in {0, 190} and not needs_promotion)
+        elif name == "promote" or (name in {"start", "migrate_from"} and not needs_promotion):
+            is_active = True
+    return is_active

@@ -1,0 +1,207 @@
+"""The result of an import: a cluster file, and a verdict on each element of the input."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum, auto
+
+import tomli_w
+
+from hacore.admin.api.cluster_file import format_key
+from hacore.core.documents.redaction import MASK, has_inline_secret, is_secret
+from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.requests import JSON
+
+SECRETS_DIRECTORY = "/etc/hacore/secrets"
+CIBSECRET = "lrm://"
+"""Stands for a value that Pacemaker keeps outside the CIB."""
+LINE_LENGTH = 120
+SECTIONS = ("services", "rules", "fence_devices")
+
+
+class MalformedSourceError(InvalidInputError):
+    """An input file cannot be read. The message begins with ``FILE:LINE``, or with the file alone."""
+
+
+class Fidelity(StrEnum):
+    """How much of an element's meaning the cluster file has."""
+
+    TRANSLATED = auto()
+    DIFFERENT = auto()
+    REFUSED = auto()
+
+
+@dataclass(frozen=True)
+class Origin:
+    """An element of the input."""
+
+    element: str
+    """Its kind and name, such as ``primitive db``."""
+    file: str
+    line: int
+
+
+@dataclass(frozen=True)
+class Remark:
+    """A verdict on an element. Its texts never quote a value that may be a password."""
+
+    fidelity: Fidelity
+    origin: Origin
+    entry: tuple[str, ...] = ()
+    """What the element has become, such as ``("services", "vm:100")`` or ``("settings",)``."""
+    code: str = ""
+    """The kind of difference or refusal, for programs."""
+    text: str = ""
+    alternative: str = ""
+    services: tuple[str, ...] = ()
+    """The services or members that behave differently."""
+    causes: tuple[str, ...] = ()
+    """The resources or nodes on which the difference depends."""
+
+
+@dataclass
+class Translation:
+    """The tables of a cluster file, as in docs/howto/cluster-file.md, and the remarks on them."""
+
+    source: str
+    """The name of the other manager."""
+    nodes: list[str] = field(default_factory=list)
+    node_memory: dict[str, str] = field(default_factory=dict)
+    settings: dict[str, JSON] = field(default_factory=dict)
+    services: dict[str, dict[str, JSON]] = field(default_factory=dict)
+    rules: dict[str, dict[str, JSON]] = field(default_factory=dict)
+    fence_devices: dict[str, list[dict[str, JSON]]] = field(default_factory=dict)
+    remarks: list[Remark] = field(default_factory=list)
+    general_differences: list[str] = field(default_factory=list)
+    """Differences between the two managers that hold for every input. They do not count for ``fidelity``."""
+
+    @property
+    def fidelity(self) -> Fidelity:
+        """The worst verdict on any element."""
+        return max((remark.fidelity for remark in self.remarks), key=list(Fidelity).index, default=Fidelity.TRANSLATED)
+
+    def accept(self, origin: Origin, entry: tuple[str, ...] = (), text: str = "") -> None:
+        """Record that an element is translated. Without an entry, ``text`` states why it needs none."""
+        self.remarks.append(Remark(Fidelity.TRANSLATED, origin, entry, text=text))
+
+    def differ(
+        self,
+        origin: Origin,
+        entry: tuple[str, ...],
+        code: str,
+        text: str,
+        services: Iterable[str] = (),
+        *,
+        causes: Iterable[str] = (),
+    ) -> None:
+        """Record that an element is translated, and how hacore then behaves differently."""
+        self.remarks.append(Remark(Fidelity.DIFFERENT, origin, entry, code, text, "", tuple(services), tuple(causes)))
+
+    def refuse(self, origin: Origin, code: str, reason: str, alternative: str) -> None:
+        """Record that an element is left out."""
+        self.remarks.append(Remark(Fidelity.REFUSED, origin, (), code, reason, alternative))
+
+    def extract_secrets(
+        self, origin: Origin, entry: tuple[str, ...], owner: str, parameters: Mapping[str, str]
+    ) -> dict[str, JSON]:
+        """Return the parameters with a reference to a file in place of each password, and record these files."""
+        public: dict[str, JSON] = dict(parameters)
+        for name, value in parameters.items():
+            if value and _may_be_secret(name, value):
+                path = f"{SECRETS_DIRECTORY}/" + re.sub(r"[^\w.-]", "_", f"{owner}.{name}")
+                public[name] = {"file": path}
+                self.differ(origin, entry, "secret", f"write the value of {name} into {path} on each node, mode 600")
+        return public
+
+    def to_tables(self) -> dict[str, JSON]:
+        """Return the content of the cluster file."""
+        filled = {key: table for key in ("node_memory", "settings", *SECTIONS) if (table := getattr(self, key))}
+        return {"nodes": self.nodes, **filled}
+
+    def list_remarks(self) -> list[Remark]:
+        """Return each remark once, the worst first. An element with a worse verdict is not also called translated."""
+        worse = {each.origin for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED}
+        kept = (each for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED or each.origin not in worse)
+        return sorted(dict.fromkeys(kept), key=lambda each: -list(Fidelity).index(each.fidelity))
+
+    def summarize(self) -> str:
+        """Count the elements by their worst verdict."""
+        worst = {each.origin: fidelity for fidelity in Fidelity for each in self.remarks if each.fidelity is fidelity}
+        counts = Counter(worst.values())
+        return ", ".join(f"{counts[fidelity]} {fidelity}" for fidelity in Fidelity)
+
+    def render(self) -> str:
+        """Return the cluster file. Each remark is a comment above its entry, or else at the top."""
+        blocks = dict(self._render_entries())
+        comments: dict[tuple[str, ...], list[str]] = defaultdict(list)
+        for remark in self.list_remarks():
+            comments[remark.entry if remark.entry in blocks else ()] += _render_remark(remark)
+        heading = _render_comment(f"Imported from {self.source}. Elements: {self.summarize()}.")
+        for text in self.general_differences:
+            heading += _render_comment(f"In general: {text}")
+        paragraphs = [heading, comments[()], *([*comments[entry], *lines] for entry, lines in blocks.items())]
+        return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
+
+    def _render_entries(self) -> Iterator[tuple[tuple[str, ...], list[str]]]:
+        yield ("nodes",), list(_render_keys({"nodes": self.nodes, "node_memory": self.node_memory}))
+        if self.settings:
+            yield ("settings",), ["[settings]", *_render_keys(self.settings)]
+        for section, tables in (("services", self.services), ("rules", self.rules)):
+            for name, table in tables.items():
+                yield (section, name), [f"[{format_key((section, name))}]", *_render_keys(table)]
+        for node, devices in self.fence_devices.items():
+            header = f"[[{format_key(('fence_devices', node))}]]"
+            yield ("fence_devices", node), [line for device in devices for line in (header, *_render_keys(device))]
+
+
+def _may_be_secret(name: str, value: str) -> bool:
+    """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
+    assignments = [(name, value), *re.findall(r"\b(\w+)=(?=([^\s,]+))", value)]
+    has_cifs_login = re.search(r"\buser(name)?=[^,%]*%", value)
+    if has_cifs_login or any(_is_suspect(*each) for each in assignments):
+        return True
+    return value in {CIBSECRET, MASK} or has_inline_secret(value)
+
+
+def _is_suspect(name: str, value: str) -> bool:
+    has_hint = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE)
+    return is_secret(name, value) or bool(has_hint and not value.startswith("/"))
+
+
+def _render_remark(remark: Remark) -> list[str]:
+    origin = remark.origin
+    label = remark.fidelity.value if remark.fidelity is Fidelity.TRANSLATED else remark.fidelity.upper()
+    text = ": ".join(filter(None, [f"{label}: {origin.element} ({origin.file}:{origin.line})", remark.text]))
+    return _render_comment(f"{text}. Instead: {remark.alternative}" if remark.alternative else text)
+
+
+def _render_comment(text: str) -> list[str]:
+    """Wrap a text into comment lines. Control characters are replaced, so that no input can end the comment."""
+    printable = "".join(character if character.isprintable() else " " for character in text)
+    return textwrap.wrap(
+        printable,
+        LINE_LENGTH,
+        initial_indent="# ",
+        subsequent_indent="#   ",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _render_keys(table: Mapping[str, JSON], *place: str) -> Iterator[str]:
+    """Yield one line with a dotted key per value, so that an entry stays one block. Empty tables are left out."""
+    for key, value in sorted(table.items(), key=lambda item: isinstance(item[1], dict)):
+        if isinstance(value, dict):
+            yield from _render_keys(value, *place, key)
+        else:
+            yield f"{format_key((*place, key))} = {_render_value(value)}"
+
+
+def _render_value(value: JSON) -> str:
+    if isinstance(value, list):
+        return f"[{', '.join(map(_render_value, value))}]"
+    return tomli_w.dumps({"key": value}).removeprefix("key = ").removesuffix("\n")

@@ -1,0 +1,487 @@
+"""An LRM's exchange with the master: what the master's records mean for its node, and the status that answers them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import cached_property
+
+from hacore.core.documents.checks import lacks_required_member
+from hacore.core.documents.rules import StartOrder, index_requirements
+from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
+    UNREADABLE,
+    Admitted,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+    member_key,
+    parse_memory,
+)
+from hacore.core.manager.admission import apply_admitted
+from hacore.core.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
+from hacore.core.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
+from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
+
+MAX_PROBES = 4
+"""How many routine probes, or searches for second copies, run at the same time."""
+MAX_CHECKS = 256
+"""How many checks may have a worker. The host lets them wait for their turn, so that they need no rounds."""
+_STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
+
+
+class Pool(Enum):
+    """A kind of job. Each has its own limit of workers, so that none starves another."""
+
+    CHECKS = auto()
+    LIGHT = auto()
+    HEAVY = auto()
+
+
+def is_check(job: Job) -> bool:
+    """Whether the job checks that a service is still running, or still stopped."""
+    return job.state in {"watch", "stopped"} and not job.restart
+
+
+@dataclass(frozen=True)
+class NodeDuties:
+    """The services for which one node is responsible, according to the documents. Rebuilt when these change."""
+
+    node: str
+    status: Status
+    configured: Mapping[str, Resource]
+    lrm_status: LrmStatus
+    settings: Settings
+    guarding_nodes: frozenset[str] = frozenset()
+    """Nodes whose LRM owns its lock and has published a mode in which it guards services that arrive."""
+    ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
+    admitted: Mapping[str, Admitted] = field(default_factory=dict)
+    start_orders: Sequence[StartOrder] = ()
+
+    @classmethod
+    def of_started(cls, node: str, sids: Collection[str]) -> NodeDuties:
+        """Return the duties of an LRM without documents, which can only stop the services that were started here."""
+        status = Status(services={sid: ServiceRecord("started", node, "") for sid in sids})
+        return cls(node, status, {sid: Resource(node) for sid in sids}, LrmStatus(), Settings())
+
+    @cached_property
+    def dependents(self) -> Mapping[str, Collection[str]]:
+        """By service: those that start after it."""
+        return find_dependents(self.start_orders)
+
+    @cached_property
+    def required_by(self) -> Mapping[str, Mapping[str, float]]:
+        """By service: those that stop and restart with it."""
+        return index_requirements(self.start_orders)
+
+    def awaits_dependents(self, job: Job, waited_s: float) -> bool:
+        """Whether the job would stop its service too early. One with a lock goes ahead, to find the end of the lock."""
+        if not self._is_planned_stop(job) or job.sid in self.lrm_status.busy:
+            return False
+        return waited_s < max(find_awaited_stops(self.status, job.sid, self.required_by).values(), default=0.0)
+
+    def _is_planned_stop(self, job: Job) -> bool:
+        """Whether the job stops its service, or the first of the required members that an operator stops."""
+        if job.restart or job.state in STOPPING_STATES:
+            return True
+        resource, health = self.resource_or_default(job.sid), self.lrm_status.health.get(job.request_id, {})
+        return job.state == "watch" and resource.is_partly_stopped and not lacks_required_member(resource, health)
+
+    @cached_property
+    def resources(self) -> Mapping[str, Resource]:
+        """The services without the changes that the master has not admitted."""
+        return apply_admitted(self.configured, self.admitted)
+
+    @cached_property
+    def records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records whose node or target is this node, or may be: an unreadable record may have no node."""
+        records = self.status.services.items()
+        return [
+            (sid, record) for sid, record in records if self.node in {record.node, record.target} or not record.node
+        ]
+
+    @cached_property
+    def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
+        """The records whose node is this node, by sid."""
+        return sorted((sid, record) for sid, record in self.records if record.node == self.node)
+
+    @cached_property
+    def version_keys(self) -> Sequence[str]:
+        """The keys that ``LrmStatus.versions`` may have."""
+        sids = [sid for sid, _ in self.local_records]
+        return sids + [member_key(sid, name) for sid in sids for name in self.resource_or_default(sid).member_restarts]
+
+    @cached_property
+    def monitored_services(self) -> frozenset[str]:
+        """The services whose health is checked here."""
+        return frozenset(sid for sid, record in self.local_records if record.state == "started")
+
+    @cached_property
+    def cancelled_moves(self) -> frozenset[str]:
+        """The request ids of the live moves that the host must abort."""
+        return frozenset(it.request_id for _, it in self.local_records if it.state == "migrate" and it.cancellation)
+
+    def is_fence_requested(self) -> bool:
+        return self.status.nodes.get(self.node) == "fence" or any(
+            record.state == "fence" for _, record in self.local_records
+        )
+
+    def has_active_services(self) -> bool:
+        return any(record.state not in INACTIVE_STATES for _, record in self.records)
+
+    def has_frozen_services(self) -> bool:
+        return any(record.state == "freeze" for _, record in self.records)
+
+    def is_idle(self) -> bool:
+        return all(self._is_record_idle(record) for _, record in self.records)
+
+    def has_nothing_guarded(self) -> bool:
+        return all(self._is_record_idle(record) or self._is_unclaimed(record) for _, record in self.records)
+
+    def is_settled(self) -> bool:
+        return all(
+            self._is_record_idle(record) or record.state in UNFREEZABLE_STATES for _, record in self.local_records
+        )
+
+    def _is_record_idle(self, record: ServiceRecord) -> bool:
+        """Whether the service needs no guarding. A freeze counts only if it answers this LRM's last request."""
+        is_acknowledged = record.state != "freeze" or record.generation == self.lrm_status.generation
+        return record.state in INACTIVE_STATES and is_acknowledged
+
+    def _is_unclaimed(self, record: ServiceRecord) -> bool:
+        """Whether the service is new and no LRM has answered its request: then the master leaves it alone."""
+        return record.state == "new" and record.request_id not in self.lrm_status.results
+
+    def policy_freezes(self, signals: Collection[str]) -> bool:
+        """Whether the shutdown policy freezes services for this kind of shutdown (``reboot`` or ``shutdown``)."""
+        policy = self.settings.shutdown_policy
+        return policy == "freeze" or (policy == "conditional" and "reboot" in signals)
+
+    def make_job(
+        self,
+        sid: str,
+        record: ServiceRecord,
+        *,
+        executed: bool,
+        tries: int,
+        restart: bool = False,
+        crash_looping: bool = False,
+    ) -> Job | None:
+        """The job for a record; None if its state needs none, or if the service is no longer configured.
+
+        ``executed``: the request was executed before, so the job only checks whether the result still holds.
+        """
+        resource = self.resources.get(sid)
+        if resource is None and record.state == "migrate":  # the master keeps this record until it is answered
+            return Job(record.request_id, sid, record.state, {}, record.target, here=False)
+        if resource is None or record.state in _STATES_WITHOUT_JOB:
+            return None
+        is_watch = executed and record.state == "started"
+        busy = self.lrm_status.busy.get(sid)
+        checks = dict(resource.member_health)
+        if resource.health:
+            checks[WHOLE] = resource.health
+        return Job(
+            request_id=record.request_id,
+            sid=sid,
+            state="watch" if is_watch else record.state,
+            config=resource.config,
+            target=record.target,
+            timeout_s=record.timeout_s,
+            # The refusal of a repeated live move would hide that the service has arrived on its target.
+            here=resource.node == self.node or record.state == "migrate",
+            retries_left=resource.max_restart - tries,
+            tries=tries,
+            version=resource.version,
+            restart=restart,
+            crash_looping=crash_looping,
+            released_by=() if is_watch else tuple(record.released_by),
+            is_recovered=record.recovered,
+            shared_storage=resource.shared_storage,
+            checks=checks,
+            follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
+            optional_members=tuple(resource.optional_members),
+            stopped_members=tuple(resource.stopped_members),
+        )
+
+    def find_pool(self, job: Job) -> Pool:
+        """Return the pool that limits the job. A live move is heavy, and so is a service that declares memory."""
+        if is_check(job):
+            return Pool.CHECKS
+        resource = self.resources.get(job.sid)
+        if job.state == "migrate" or (resource and parse_memory(resource.memory or "0")):
+            return Pool.HEAVY
+        return Pool.LIGHT if job.sid.partition(":")[0] in self._light_types else Pool.HEAVY
+
+    @cached_property
+    def _light_types(self) -> Collection[str]:
+        return self.settings.light_types.replace(",", " ").split()
+
+    def split_light(self, jobs: Sequence[Job]) -> tuple[list[Job], list[Job]]:
+        """Return the light jobs, and the others."""
+        light = [job for job in jobs if self.find_pool(job) is Pool.LIGHT]
+        return light, [job for job in jobs if self.find_pool(job) is not Pool.LIGHT]
+
+    def count_free_workers(self, running: Iterable[Job]) -> Counter[Pool]:
+        """Return how many jobs may begin in addition to these, by pool."""
+        light, heavy = self.settings.max_light_workers, self.settings.max_workers
+        limits = Counter({Pool.CHECKS: MAX_CHECKS, Pool.LIGHT: light, Pool.HEAVY: heavy})
+        return limits - Counter(map(self.find_pool, running))
+
+    def is_too_early(self, record: ServiceRecord) -> bool:
+        """Whether a live move must still wait, because the target's LRM does not guard its node yet."""
+        return record.state == "migrate" and record.target != self.node and record.target not in self.guarding_nodes
+
+    @cached_property
+    def possibly_running(self) -> Sequence[str]:
+        """The services on this node, and those moving here live: the source may have failed before it reported that
+        they had arrived."""
+        return sorted(sid for sid, record in self.records if record.node == self.node or record.state == "migrate")
+
+    @cached_property
+    def services_to_find(self) -> Sequence[Job]:
+        """New services of other nodes, and proposed configurations: neither must run here already."""
+        proposed = [
+            Job(resource.proposal_id, sid, "new", resource.proposed_config, here=False)
+            for sid, resource in sorted(self.resources.items())
+            if resource.proposal_id and resource.node != self.node
+        ]
+        proposed += [
+            Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
+            for sid, entry in sorted(self.admitted.items())
+            if entry.proposal_id and sid not in dict(self.local_records)
+        ]
+        return proposed + [
+            Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)
+            for sid, record in sorted(self.status.services.items())
+            if record.state == "new" and not record.arrived and record.node != self.node and sid in self.resources
+        ]
+
+    def is_managed(self, sid: str) -> bool:
+        """Whether only hacore may start the service, on the node that the documents name."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        if record is None or resource is None or self.status.disarm is not None:
+            return False
+        return record.state not in {"new", UNREADABLE} and resource.state != "ignored"
+
+    def belongs_here(self, sid: str) -> bool:
+        """Whether the service's record or its configuration names this node."""
+        record, resource = self.status.services.get(sid), self.resources.get(sid)
+        is_in_record = record is not None and self.node in {record.node, record.target}
+        return is_in_record or (resource is not None and resource.node == self.node)
+
+    @cached_property
+    def foreign_services(self) -> Sequence[str]:
+        """The services that must not run here."""
+        return [sid for sid in sorted(self.resources) if self.is_managed(sid) and not self.belongs_here(sid)]
+
+    @cached_property
+    def own_services(self) -> tuple[Job, ...]:
+        """The services of which no part may be taken for a copy of another one."""
+        return tuple(self.make_copy_job(sid) for sid in sorted(self.resources) if self.belongs_here(sid))
+
+    def make_copy_job(self, sid: str) -> Job:
+        return self._make_stop_job(Purpose.COPY, sid, "stopped")
+
+    @cached_property
+    def shutdown_jobs(self) -> Sequence[Job]:
+        """Jobs that stop every service on this node, because the node shuts down.
+
+        A service whose configuration is invalid is stopped, too: with the one that was recorded when it started.
+        During a disarm, an operator may have moved a service here, and named this node only in its configuration.
+        """
+        moved = filter(self.belongs_here, self.status.services) if self.status.disarm else ()
+        return [
+            self._make_stop_job(Purpose.SHUTDOWN, sid)
+            for sid in sorted({*self.possibly_running, *moved})
+            if sid in self.resources or self.status.services[sid].state == UNREADABLE
+        ]
+
+    def list_reset_reasons(self, stopped: Collection[str] = ()) -> tuple[str, ...]:
+        """Return why the documents require a reset of this node, whatever is declared for its services."""
+        unreadable = [sid for sid, record in self.records if record.state == UNREADABLE and sid not in stopped]
+        reasons = [f"{sid} has an invalid record or configuration" for sid in unreadable]
+        # A mark does not show its cause, which may be `hacore fencing off` or a service that cannot be stopped.
+        if self.is_fence_requested():
+            reasons.append("a node that is marked for fencing is always reset")
+        return tuple(reasons)
+
+    def kill_jobs(self, stopped: Collection[str] = ()) -> tuple[Job, ...]:
+        """Jobs for all services that may run here. Without a configuration, the one of the last start is used.
+
+        ``stopped``: the services that were stopped for the shutdown.
+        """
+        sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
+        return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sids if sid not in stopped)
+
+    def _make_stop_job(self, purpose: Purpose, sid: str, state: str = "request_stop") -> Job:
+        resource = self.resource_or_default(sid)
+        return Job(
+            purpose.make_request_id(sid),
+            sid,
+            state,
+            resource.config,
+            shared_storage=resource.shared_storage,
+            is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
+            optional_members=tuple(resource.optional_members),
+            stopped_members=tuple(resource.stopped_members),
+        )
+
+    def resource_or_default(self, sid: str) -> Resource:
+        return self.resources.get(sid) or Resource(self.node)
+
+
+def needs_monitoring(state: str, outcome: str) -> bool:
+    """Whether the LRM keeps checking a service after its request was executed.
+
+    A started service may have failed, or could not be monitored. A stopped service must stay stopped.
+    """
+    return (state == "started" and outcome in {"success", "unknown"}) or state == "stopped"
+
+
+@dataclass
+class StatusChanges:
+    """Unpublished entries for the fields of :class:`LrmStatus` with the same names. None removes an entry."""
+
+    results: dict[str, str] = field(default_factory=dict)
+    holders: dict[str, str] = field(default_factory=dict)
+    not_running: set[str] = field(default_factory=set)
+    versions: dict[str, int] = field(default_factory=dict)
+    progress: set[str] = field(default_factory=set)
+    """The keys of the versions that are worth a write."""
+    exits: Counter[str] = field(default_factory=Counter)
+    """Added to the published counts."""
+    problems: dict[str, Problem | None] = field(default_factory=dict)
+    obsolete_problems: set[str] = field(default_factory=set)
+    """The services that have run on another node since their problem was published. That is worth no write."""
+    busy: dict[str, Busy | None] = field(default_factory=dict)
+    cleared: dict[str, list[str]] = field(default_factory=dict)
+    health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
+    start_ids: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a write is due. The other fields change together with a result."""
+        reports = self.exits, self.problems, self.busy, self.cleared, self.health
+        return any((self.results, self.start_ids, self.progress, *reports))
+
+    def get_version(self, key: str, duties: NodeDuties) -> int:
+        """Return an entry of ``LrmStatus.versions``, published or not."""
+        return self.versions.get(key, duties.lrm_status.versions.get(key, 0))
+
+    def record_progress(self, key: str, version: int) -> None:
+        """Keep a version that changes without a new result."""
+        self.versions[key] = version
+        self.progress.add(key)
+
+    def get_result(self, request_id: str, duties: NodeDuties) -> str:
+        """Return the outcome of a request, published or not; "" if there is none."""
+        return self.results.get(request_id) or duties.lrm_status.results.get(request_id, "")
+
+    def get_health(self, request_id: str, duties: NodeDuties) -> Mapping[str, Health]:
+        return self.health.get(request_id, duties.lrm_status.health.get(request_id, {}))
+
+    def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
+        """Keep an outcome for the master, unless it is the same as before."""
+        known = self.get_result(outcome.request_id, duties)
+        still_runs = job.state == "watch" and outcome.code == "success" and known != "unknown"
+        if outcome.holder and outcome.request_id not in duties.lrm_status.holders:
+            self.holders[outcome.request_id] = outcome.holder
+        elif outcome.code == known or still_runs:
+            return
+        self.results[outcome.request_id] = outcome.code
+        if outcome.is_absent:
+            self.not_running.add(outcome.request_id)
+
+    def repeat_results(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
+        """Have these outcomes published although they are the same as before."""
+        for outcome in outcomes:
+            if outcome.code == self.get_result(outcome.request_id, duties):
+                self.results[outcome.request_id] = outcome.code
+
+    def record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
+        """Keep why the job failed, for operators; forget a problem after a start, stop or check that succeeds."""
+        if outcome.code == "success":
+            is_resolved = outcome.started or job.state in {"watch", "request_stop", "stopped"}
+            if is_resolved and (job.sid in self.problems or job.sid in duties.lrm_status.problems):
+                self.problems[job.sid] = None
+        elif outcome.problem:
+            tries = job.tries + 1 if outcome.code == "retry" else 0
+            self.problems[job.sid] = replace(
+                outcome.problem, tries=tries, is_for_shutdown=job.purpose is Purpose.SHUTDOWN
+            )
+
+    def note_obsolete_problems(self, duties: NodeDuties) -> None:
+        """Mark the published problems of services that run elsewhere for removal."""
+        # Otherwise a problem that an idle LRM has left would seem to be that of the service's next start here.
+        self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
+
+    def record_start(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
+        """Keep that a required service was started, or that a member of it has failed which is not optional."""
+        if outcome.sid not in duties.required_by:
+            return
+        if outcome.started or outcome.failed_member or outcome.is_resumed:
+            self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
+
+    def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
+        if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
+            self.busy[outcome.sid] = outcome.busy
+
+    def record_health(self, outcome: Outcome, duties: NodeDuties) -> None:
+        record = duties.status.services.get(outcome.sid)
+        if record and record.node == duties.node and outcome.health != self.get_health(record.request_id, duties):
+            self.health[record.request_id] = outcome.health
+
+    def restore_lost(self, published: LrmStatus, duties: NodeDuties) -> None:
+        """Keep what was published before and is missing now, because the document was damaged.
+
+        Otherwise requests would be executed again, and services restarted.
+        """
+        if lost := published.results.keys() - duties.lrm_status.results.keys():
+            named = {record.request_id for record in duties.status.services.values()}
+            self.results = {id_: published.results[id_] for id_ in lost & named} | self.results
+        if lost := published.versions.keys() - duties.lrm_status.versions.keys():
+            self.versions = {key: published.versions[key] for key in duties.version_keys if key in lost} | self.versions
+
+    def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
+        """Return the published status with these changes, and without the entries that are no longer needed."""
+        old, records, local = duties.lrm_status, duties.status.services, duties.local_records
+        named = {record.request_id for record in records.values()}
+        results = {id_: code for id_, code in sorted((old.results | self.results).items()) if id_ in named}
+        versions, busy, health = old.versions | self.versions, old.busy | self.busy, old.health | self.health
+        exits = sorted((Counter(old.exits) + self.exits).items())
+        problems = sorted((old.problems | dict.fromkeys(self.obsolete_problems) | self.problems).items())
+        cleared = sorted((old.cleared | self.cleared).items())
+        return LrmStatus(
+            mode,
+            generation,
+            results,
+            holders={id_: node for id_, node in sorted((old.holders | self.holders).items()) if id_ in results},
+            not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
+            versions={key: versions[key] for key in duties.version_keys if versions.get(key)},
+            exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
+            problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
+            busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
+            start_ids={sid: id_ for sid, id_ in (old.start_ids | self.start_ids).items() if sid in duties.required_by},
+            cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},
+            health={record.request_id: dict(parts) for _, record in local if (parts := health.get(record.request_id))},
+        )
+
+    def forget_outcomes(self) -> None:
+        """Drop the changes that a kill of all services makes false."""
+        for changes in (self.results, self.holders, self.cleared, self.health):
+            changes.clear()
+
+    def mark_published(self) -> None:
+        for changes in vars(self).values():
+            changes.clear()
+
+
+def _runs_elsewhere(sid: str, duties: NodeDuties) -> bool:
+    """Whether the service runs on another node, or is no longer managed."""
+    record = duties.status.services.get(sid)
+    return record is None or (record.running and record.node != duties.node)

@@ -1,0 +1,663 @@
+"""The CRM: the code for the facts and actions of its table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import ClassVar
+
+from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.core.daemons.defects import LrmWatch
+from hacore.core.daemons.shutdown import Departure
+from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.rules import CompiledRules
+from hacore.core.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
+from hacore.core.documents.service_facts import get_facts_basis
+from hacore.core.documents.validation import keep_unread_parts
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.node_checks import read_checks
+from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
+from hacore.core.manager.round_state import Event, NodeObservations
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.locks import (
+    DEPARTED,
+    FENCING_OWNER,
+    MANAGER_LOCK_KEY,
+    ChangeTracker,
+    Lock,
+    agent_lock_key,
+    expiry_key,
+    has_departed,
+    heartbeat_key,
+    is_switched_off,
+)
+from hacore.core.protocol.requests import (
+    JSON,
+    Clock,
+    CollectLeaseRequests,
+    CollectPowerOutcomes,
+    Committed,
+    DescribeServices,
+    Document,
+    EmitEvent,
+    LeaseMessage,
+    PowerOff,
+    Read,
+    RequestGenerator,
+    RowDecision,
+    SendAgreement,
+    ServiceFacts,
+    Sleep,
+    Snapshot,
+    Unavailable,
+    ask,
+)
+from hacore.core.protocol.table import Action, Fact, Row, Table
+from hacore.core.protocol.tables import crm_table as protocol
+
+
+class FailureTimer:
+    """Measures for how long nodes have been online since their last failures, so that services do not return too early.
+
+    A CRM keeps the timers for its whole process run. A timer restarts while its node is not online.
+    """
+
+    def __init__(self) -> None:
+        self._timers: dict[NodeFailure, tuple[int, float]] = {}
+        """How often the failure has occurred, and since when the node has been online after the last time."""
+
+    def observe(
+        self,
+        failures: Mapping[str, Mapping[str, int]],
+        online: Collection[str],
+        now_s: float,
+        lasting: Collection[NodeFailure] = (),
+    ) -> None:
+        """Record the failures of the manager status, which nodes are online now, and which failures still last."""
+        timers = {}
+        for node, counts in failures.items():
+            for sid, count in counts.items():
+                failure = NodeFailure(node, sid)
+                known_count, since_s = self._timers.get(failure, (0, now_s))
+                is_over = known_count == count and node in online and failure not in lasting
+                timers[failure] = count, since_s if is_over else now_s
+        self._timers = timers
+
+    def find_elapsed(self, wait_s: Callable[[int], float], now_s: float) -> frozenset[NodeFailure]:
+        """The failures since which the node has been online for ``wait_s`` of the number of failures."""
+        return frozenset(
+            failure for failure, (count, since_s) in self._timers.items() if now_s - since_s >= wait_s(count)
+        )
+
+    def find_running(
+        self, wait_s: Callable[[int], float], online: Collection[str], now_s: float
+    ) -> frozenset[NodeFailure]:
+        """The failures of online nodes for which ``wait_s`` has not elapsed yet."""
+        elapsed = self.find_elapsed(wait_s, now_s)
+        return frozenset(failure for failure in self._timers if failure.node in online and failure not in elapsed)
+
+
+ABSENCE_TIMEOUT_S = 3600.0
+"""A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
+
+EXPIRY_DELAY_S = 0.001
+"""How long after the expiry of a lock a CRM wakes up, so that rounding does not make it wake too early."""
+
+POWER_OFF_TIMEOUT_S = 60.0
+"""How long a power-off may take if no lock is about to expire instead."""
+
+
+class NodeWatch:
+    """What a CRM concludes about the nodes from the changes of their heartbeats and locks, on its own clock."""
+
+    def __init__(self, node: str, timing: Timing) -> None:
+        self.node, self.timing = node, timing
+        self.tracker = ChangeTracker()
+        self.observations = NodeObservations()
+        """The last result of :meth:`observe`."""
+        self._failure_timer = FailureTimer()
+        self.outage_since_s: float | None = None
+        """If the last heartbeat was not written: when its round began."""
+        self._last_outage_s = -inf
+        """The beginning of the last round whose heartbeat was not written."""
+
+    def count_outage(self, round_start_s: float) -> None:
+        """Leave the last round out of the nodes' silence, if its heartbeat was not written."""
+        if self.outage_since_s is not None:
+            self.tracker.record_outage(self.outage_since_s, round_start_s)
+            self._last_outage_s = self.outage_since_s
+            self.outage_since_s = None
+
+    def observe(self, snapshot: Snapshot, rules: CompiledRules, now_s: float) -> NodeObservations:
+        """Return what the documents, and their changes up to now, show about the nodes."""
+        timing, timer = self.timing, self._failure_timer
+        nodes = set(members_of(snapshot)) | set(status_summary_of(snapshot).nodes)
+        keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
+        self.tracker.observe(snapshot, keys, now_s)
+        silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
+        departed = frozenset(node for node in nodes if has_departed(snapshot, node))
+        online = frozenset(node for node in nodes if self._is_online(node, silent_s[node], now_s)) - departed
+        switched_off = {node for node in departed if is_switched_off(snapshot, node)}
+        failing_checks = read_checks(snapshot, rules).find_failures(online)
+        lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
+        timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting)
+        return NodeObservations(
+            online=online,
+            departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
+            failing_checks=failing_checks,
+            fresh_failures=timer.find_running(partial(start_pause_s, timing), online, now_s),
+            overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),
+            forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s),
+            lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s) | switched_off,
+            overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
+            gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
+            expired=frozenset(node for node in nodes if self._has_expired(snapshot, node, now_s)),
+        )
+
+    def _measure_silence_s(self, node: str, now_s: float) -> float:
+        """Return the time since the node's last heartbeat, without outages, or since its lease was last extended."""
+        tracker = self.tracker
+        return min(tracker.silent_s(heartbeat_key(node), now_s), tracker.unextended_s(agent_lock_key(node), now_s))
+
+    def _is_online(self, node: str, silent_s: float, now_s: float) -> bool:
+        """Whether the node's heartbeat has changed recently, or a recent outage of the store explains why it has not.
+
+        Nodes reach the store again at different times, which must not count as their failure.
+        """
+        timing = self.timing
+        return self.tracker.has_changed_within(heartbeat_key(node), timing.offline_s, now_s) or (
+            now_s - self._last_outage_s < timing.isolation_s
+            and node in self.observations.online
+            and silent_s < timing.offline_s
+        )
+
+    def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
+        """Whether the node's lock is free, or has expired on this clock and, within its grace period, on a peer's."""
+        key, ttl_s = agent_lock_key(node), self.timing.lock_ttl_s
+        lock = Lock.from_document(snapshot[key])
+        reports = (snapshot[expiry_key(peer)].value or {} for peer in lock.peers)
+        is_grace_over = lock.grace_s > 0 and self.tracker.remaining_s(key, lock, ttl_s, now_s) <= -lock.grace_s
+        return self.tracker.is_expired(key, lock, ttl_s, now_s) and (
+            lock.is_timed_by(self.node)
+            or is_grace_over
+            or any(report.get(node) == snapshot[key].revision for report in reports)
+        )
+
+    def find_remaining_s(self, snapshot: Snapshot, key: str, now_s: float) -> float:
+        """Return how much longer the lock must remain unchanged before it has expired on this clock."""
+        return self.tracker.remaining_s(key, Lock.from_document(snapshot[key]), self.timing.lock_ttl_s, now_s)
+
+    def list_wake_times_s(self, snapshot: Snapshot, watched: Iterable[str], now_s: float) -> list[float]:
+        """Return when a failover can continue: the lock of a lost node expires, or a ``watched`` node is lost."""
+        waits_s = [self.timing.offline_delay_s - self.tracker.silent_s(heartbeat_key(node), now_s) for node in watched]
+        if lost := self.observations.lost:
+            keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)]
+            waits_s += [self.find_remaining_s(snapshot, key, now_s) for key in keys]
+        return [now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
+
+
+class PowerOffs:
+    """The power-offs that a CRM has requested.
+
+    An outcome is valid while the node's lock is as it was before the request, and no other CRM has been master.
+    """
+
+    def __init__(self, retry_pause_s: float) -> None:
+        self._retry_pause_s = retry_pause_s
+        self.revisions: dict[str, int] = {}
+        """The nodes whose power-off was requested, and the revision of each node's lock before that."""
+        self.verified: set[str] = set()
+        """Those of them that are verified to be off."""
+        self._retries_s: dict[str, float] = {}
+        """By node: when a power-off that has failed may be requested again."""
+        self._pending = 0
+        """How many power-offs are still without an outcome, including those that no longer matter."""
+
+    def request(self, node: str, until_s: float, snapshot: Snapshot) -> RequestGenerator[None]:
+        self._pending += 1
+        yield from ask(EmitEvent("power_off_asked", {"node": node}))
+        yield from ask(PowerOff(node, self.revisions[node], until_s, dump(settings_of(snapshot).fencing[node])))
+
+    def collect_outcomes(self, now_s: float) -> RequestGenerator[None]:
+        if not self._pending:
+            return
+        outcomes = yield from ask(CollectPowerOutcomes())
+        for outcome in outcomes:
+            self._pending -= 1
+            if outcome.off and self.revisions.get(outcome.target) == outcome.revision:
+                self.verified.add(outcome.target)
+                yield from ask(EmitEvent("powered_off", {"node": outcome.target}))
+            else:
+                self._retries_s[outcome.target] = now_s + self._retry_pause_s
+                reason = outcome.reason or "the answer came too late"
+                yield from ask(EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason}))
+
+    def record_confirmation(self, node: str, revision: int) -> None:
+        """Treat a node as powered off, because an operator has confirmed that at this revision of its lock."""
+        self.forget([node])
+        self.revisions[node] = revision
+        self.verified.add(node)
+
+    def forget_outdated(self, snapshot: Snapshot, now_s: float) -> None:
+        """Forget the nodes whose lock has changed since the request, and those that are due for another attempt."""
+        self.forget(
+            node
+            for node, revision in self.revisions.items()
+            if snapshot[agent_lock_key(node)].revision != revision or now_s >= self._retries_s.get(node, inf)
+        )
+
+    def forget(self, nodes: Iterable[str]) -> None:
+        for node in tuple(nodes):
+            self.revisions.pop(node, None)
+            self._retries_s.pop(node, None)
+            self.verified.discard(node)
+
+
+class Decisions:
+    """A CRM's last decision, which is made again only when its inputs change."""
+
+    def __init__(self, tables: Mapping[str, Table]) -> None:
+        self.tables = tables
+        self.cache = DecisionCache()
+        self.can_be_master = False
+        self.latest = NO_DECISION
+        self.chosen = NO_DECISION
+        """The decision that a row has chosen to write."""
+        self.basis: object = None
+        """The inputs of the latest decision. While they are the same, so is the decision."""
+        self._service_facts: Mapping[str, ServiceFacts] = {}
+        self._facts_basis: object = None
+
+    def describe_services(self, snapshot: Snapshot) -> RequestGenerator[Mapping[str, ServiceFacts]]:
+        """Return the facts of the services, for which the host is asked only after a change."""
+        if (basis := get_facts_basis(snapshot)) != self._facts_basis:
+            self._service_facts = yield from ask(DescribeServices(snapshot))
+            self._facts_basis = basis
+        return self._service_facts
+
+    def forget_documents(self) -> None:
+        self.cache = DecisionCache()
+        self.basis = self._facts_basis = None
+
+    def forget_decisions(self) -> None:
+        self.latest = self.chosen = NO_DECISION
+        self.basis = None
+
+
+class Mastership:
+    """The manager lock as a CRM knows it, and the rounds in which that CRM has acted as master."""
+
+    def __init__(self) -> None:
+        self.lock = Document(None, 0)
+        """As last read or written."""
+        self.elected_round_s = -1.0
+        """The beginning of the round in which the CRM last became master."""
+        self._observed_round_s = -1.0
+        """The beginning of the round in which it last observed the nodes as master."""
+
+    def record_observation(self, round_start_s: float) -> bool:
+        """Record that the master observes the nodes, and return whether it has done so before in this round."""
+        is_repeated = self._observed_round_s == round_start_s
+        self._observed_round_s = round_start_s
+        return is_repeated
+
+
+class LeaseRequests:
+    """The requests of LRMs to extend their leases."""
+
+    def __init__(self) -> None:
+        self.unanswered: list[LeaseMessage] = []
+        """Those that this round must still answer."""
+        self._collected_round_s = -1.0
+        """The beginning of the round that has last collected requests."""
+
+    def collect(self, round_start_s: float) -> RequestGenerator[bool]:
+        """Collect the requests that have arrived, and return whether there are new ones."""
+        if self._collected_round_s == round_start_s:  # once per round, so that the round ends however many arrive
+            return False
+        self._collected_round_s = round_start_s
+        requests = yield from ask(CollectLeaseRequests())
+        self.unanswered = list(requests)
+        return bool(requests)
+
+    @property
+    def requester(self) -> str | None:
+        """The node whose request is answered next."""
+        return self.unanswered[0].node if self.unanswered else None
+
+
+class Crm(Daemon):
+    """The cluster resource manager of one node; it decides for the whole cluster while it is master."""
+
+    table = protocol.CRM
+    name = "crm"
+    wake_on: ClassVar[tuple[str, ...]] = (
+        "manager/",
+        "resources",
+        "settings",
+        "members",
+        "commands",
+        "lrm/",
+        PRESENCE_REPORT.prefix,
+        CHECKS_REPORT.prefix,
+        DEFECTS_REPORT.prefix,
+        "expiry/",
+        "replica/record/",
+    )
+
+    def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
+        super().__init__(node, timing, tables)
+        self.snapshot = Snapshot({}, 0)
+        """The last read documents, without their invalid parts."""
+        self.complete_snapshot = self.snapshot
+        """The same with all parts."""
+        self.mastership = Mastership()
+        self.watch = NodeWatch(node, timing)
+        self.lrm_watch = LrmWatch(node, timing)
+        self.decisions = Decisions(tables or TABLES)
+        self.node_to_fence = ""
+        self.power_offs = PowerOffs(timing.reboot_s)
+        self.lease_requests = LeaseRequests()
+        self.departure = Departure(node, timing)
+        self.deferred_events: list[Event] = []
+        """Events to emit at the end of the round."""
+
+    @property
+    def turn(self) -> int:
+        """The place of this CRM: the master follows the LRMs, and the other CRMs follow the master."""
+        return 1 if self._is_master else 2
+
+    @property
+    def _is_master(self) -> bool:
+        return self.public_state == "master"
+
+    def run_round(self) -> RequestGenerator[Sleep | None]:
+        sleep = yield from super().run_round()
+        for event in self.deferred_events:
+            yield from ask(EmitEvent(event.kind, event.fields))
+        self.deferred_events.clear()
+        self.watch.outage_since_s = None if self.granted else self.round_start_s
+        if sleep is None:
+            return None
+        # During an outage the time of silence does not grow, so a CRM would wake up again and again.
+        watched = self._nodes_with_devices() if self.granted else ()
+        wake_times_s = self.watch.list_wake_times_s(self.snapshot, watched, self.now_s)
+        return replace(sleep, until_s=min([sleep.until_s, *wake_times_s]))
+
+    def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
+        if self._is_master:
+            self.mastership.elected_round_s = self.round_start_s
+        yield from super().on_state_change(previous_state)
+
+    # -------------------------------------------------------------------------------------------------- facts
+
+    def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if protocol.LEASE_REQUESTED in facts:
+            has_requests = yield from self.lease_requests.collect(self.round_start_s)
+            if has_requests:
+                self.now_s = yield from ask(Clock())
+            return
+        yield from self._read_documents(facts)
+        if self.is_shutting_down and protocol.DEPARTURE_PENDING in facts:
+            self.departure.observe(self.snapshot if self.quorate else None, self.watch.observations.online, self.now_s)
+            self.has_written_heartbeat = self.departure.is_silent
+
+    def _read_documents(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self.watch.count_outage(self.round_start_s)
+        yield from self.power_offs.collect_outcomes(self.now_s)
+        answer = yield from ask(Read(("",)))
+        self.now_s = yield from ask(Clock())
+        self.quorate = not isinstance(answer, Unavailable)
+        if isinstance(answer, Unavailable):
+            return
+        self.complete_snapshot, self.read_revision = answer, answer.revision
+        self.snapshot = yield from self.leave_out_invalid(answer)
+        if self.documents.is_blocked:
+            self.quorate = False
+        else:
+            yield from self._process_snapshot(self.snapshot, facts)
+
+    def forget_documents(self) -> None:
+        self.decisions.forget_documents()
+
+    def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self.power_offs.forget_outdated(snapshot, self.now_s)
+        observations = self.watch.observations = self._observe_nodes(snapshot)
+        if not self._is_master:
+            self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
+        if not self._is_master or has_pending_work(snapshot):
+            self.last_busy_s = self.now_s
+        is_candidate = protocol.ELIGIBLE in facts
+        decisions = self.decisions
+        basis = (self._is_master, is_candidate, observations, _decisive_revisions(snapshot))
+        if basis == decisions.basis:
+            return
+        decisions.can_be_master = is_candidate and can_be_master(self.node, snapshot, observations, decisions.cache)
+        if self._is_master:
+            service_facts = yield from decisions.describe_services(snapshot)
+            decisions.latest = self._decide(snapshot, service_facts)
+        else:
+            decisions.latest = NO_DECISION
+        decisions.basis = basis
+
+    def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
+        tables, cache = self.decisions.tables, self.decisions.cache
+        return decide(self.node, snapshot, self.watch.observations, tables, cache, facts=facts)
+
+    def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
+        is_repeated = self._is_master and self.mastership.record_observation(self.round_start_s)
+        rules = self.decisions.cache.rules(snapshot, frozenset(members_of(snapshot)))
+        return replace(
+            self.watch.observe(snapshot, rules, self.now_s),
+            elected=self.mastership.elected_round_s == self.round_start_s,
+            repeated=is_repeated,
+            power_off_requested=frozenset(self.power_offs.revisions),
+            powered_off=frozenset(self.power_offs.verified),
+        )
+
+    def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
+        heartbeats = yield from super().make_heartbeat()
+        if self.is_shutting_down:
+            heartbeats[heartbeat_key(self.node)][DEPARTED] = True
+        return heartbeats
+
+    def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
+        yield from ()
+        if not self.quorate:
+            return {}
+        return self._report_expiries() | self.lrm_watch.make_reports(self.now_s, is_missing=self._is_lrm_missing())
+
+    def _is_lrm_missing(self) -> bool:
+        # While the store refuses the writes of this CRM, the LRM cannot take its lock either.
+        if self.is_shutting_down or not self.granted or self.node not in self.watch.observations.expired:
+            return False
+        return self.lrm_watch.is_lrm_awaited(self.snapshot, self.decisions.cache.status(self.snapshot))
+
+    def _report_expiries(self) -> dict[str, JSON]:
+        """Report the expired locks that do not list the master."""
+        locks = {node: self.snapshot[agent_lock_key(node)] for node in sorted(self.watch.observations.expired)}
+        master = Lock.from_document(self.snapshot[MANAGER_LOCK_KEY]).owner
+        report = {
+            node: lock.revision for node, lock in locks.items() if not Lock.from_document(lock).is_timed_by(master)
+        }
+        key = expiry_key(self.node)
+        return {key: report} if master and report != (self.snapshot[key].value or {}) else {}
+
+    evaluators: ClassVar[Evaluators[Crm]] = {
+        **Daemon.evaluators,
+        protocol.ELIGIBLE: lambda crm: crm.decisions.can_be_master,
+        protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
+        protocol.CHANGES_NEEDED: lambda crm: bool(crm.decisions.latest.writes),
+        protocol.FENCE_LOCK_DUE: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.expired,
+        protocol.POWERED_OFF: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.powered_off,
+        protocol.POWER_OFF_DUE: lambda crm: bool(crm.decisions.latest.node_to_power_off),
+        protocol.DEPARTURE_PENDING: lambda crm: crm.departure.is_pending,
+        protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests.unanswered),
+        protocol.REQUESTER_MARKED: lambda crm: crm._requester_marked(),
+        protocol.REQUESTER_ISOLATED: lambda crm: crm._requester_isolated(),
+        protocol.RETIRE_DUE: lambda crm: crm._retire_due(),
+    }
+
+    def _lock_expired(self) -> bool:
+        lock = Lock.from_document(self.mastership.lock)
+        return (
+            lock.owner == self.node
+            or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
+            or (lock.owner in self.watch.observations.lost and lock.owner in self._nodes_with_devices())
+        )
+
+    def _nodes_with_devices(self) -> Iterable[str]:
+        return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
+
+    def _requester_marked(self) -> bool:
+        node = self.lease_requests.requester
+        return node is not None and status_summary_of(self.snapshot).nodes.get(node) == "fence"
+
+    def _requester_isolated(self) -> bool:
+        """Whether the requester's lock has not changed for ``outage_s + isolation_s``, without the outages here."""
+        node = self.lease_requests.requester
+        # With invalid documents, no LRM retakes its lock and no master recovers services.
+        if node is None or self.documents.is_blocked:
+            return False
+        silent_s = self.watch.tracker.silent_s(agent_lock_key(node), self.now_s)
+        return silent_s >= self.timing.outage_s + self.timing.isolation_s
+
+    def _retire_due(self) -> bool:
+        return self.now_s - self.last_busy_s > self.timing.master_idle_rounds * self.timing.round_s
+
+    # ----------------------------------------------------------------------------------- what the store checks
+
+    @store_checks(protocol.MANAGER_LOCK_SEEN, protocol.TOKEN_CURRENT)
+    def _lock_revision(self) -> dict[str, int]:
+        return {MANAGER_LOCK_KEY: self.mastership.lock.revision}
+
+    @store_checks(protocol.BASIS_CURRENT)
+    def _basis_revisions(self) -> dict[str, int]:
+        return dict(self.decisions.chosen.basis)
+
+    @store_checks(protocol.MARK_WRITTEN)
+    def _status_revision(self) -> dict[str, int]:
+        return {STATUS: self.snapshot[STATUS].revision}
+
+    @store_checks(protocol.AGENT_LOCK_SEEN)
+    def _agent_lock_revision(self) -> dict[str, int]:
+        key = agent_lock_key(self.node_to_fence)
+        return {key: self.snapshot[key].revision}
+
+    @store_checks(protocol.LOCK_UNTOUCHED)
+    def _power_off_revision(self) -> dict[str, int]:
+        return {agent_lock_key(self.node_to_fence): self.power_offs.revisions[self.node_to_fence]}
+
+    # ------------------------------------------------------------------------------------------------ actions
+
+    @performs(protocol.TAKE_MANAGER_LOCK)
+    def _take(self) -> RequestGenerator[None]:
+        before = Lock.from_document(self.mastership.lock)
+        if before.owner != self.node:  # another master may have followed a service to a node that has booted since
+            self.power_offs.forget(self.power_offs.revisions)
+        yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
+        if self.granted:
+            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY}))
+
+    @performs(protocol.RENEW_MANAGER_LOCK)
+    def _renew(self) -> RequestGenerator[None]:
+        yield from self._write_lock(Lock.from_document(self.mastership.lock).renew())
+
+    @performs(protocol.RELEASE_MANAGER_LOCK)
+    def _release(self) -> RequestGenerator[None]:
+        yield from self._write_lock(Lock.from_document(self.mastership.lock).release())
+        if self.granted:
+            event = "lock_released" if self.signals else "lock_released_idle"
+            yield from ask(EmitEvent(event, {"lock": MANAGER_LOCK_KEY}))
+
+    def _write_lock(self, lock: Lock) -> RequestGenerator[None]:
+        answer = yield from self.transact({MANAGER_LOCK_KEY: lock.to_document()})
+        if isinstance(answer, Committed):
+            self.mastership.lock = Document(lock.to_document(), answer.revision)
+
+    def decisions_of(self, row: Row) -> tuple[RowDecision, ...]:
+        return self.decisions.latest.row_decisions if protocol.CHOOSE_CHANGES in row.do else ()
+
+    @performs(protocol.CHOOSE_CHANGES)
+    def _choose_changes(self) -> None:
+        self.decisions.chosen = self.decisions.latest
+
+    @performs(protocol.WRITE_CHANGES)
+    def _write(self) -> RequestGenerator[None]:
+        self.power_offs.forget(self.decisions.chosen.holders)  # first: the write may succeed without an answer
+        yield from self.transact(
+            {
+                key: keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
+                for key, value in self.decisions.chosen.writes.items()
+            }
+        )
+        if self.granted:
+            for node in self.decisions.chosen.confirmed_off:  # as after a power-off, its lock need not expire
+                self.power_offs.record_confirmation(node, self.decisions.chosen.basis[agent_lock_key(node)])
+            yield from self._emit(self.decisions.chosen.events)
+
+    def _emit(self, events: Iterable[Event]) -> RequestGenerator[None]:
+        for event in events:
+            if event.after_round:
+                self.deferred_events.append(event)
+            else:
+                yield from ask(EmitEvent(event.kind, event.fields))
+
+    @performs(protocol.CHOOSE_NODE_TO_FENCE, protocol.CHOOSE_NODE_POWERED_OFF)
+    def _choose_node(self, _: Action) -> None:
+        self.node_to_fence = self.decisions.latest.node_to_fence
+
+    @performs(protocol.CHOOSE_NODE_TO_POWER_OFF)
+    def _choose_node_to_power_off(self) -> None:
+        node = self.node_to_fence = self.decisions.latest.node_to_power_off
+        self.power_offs.revisions[node] = self.snapshot[agent_lock_key(node)].revision
+
+    @performs(protocol.POWER_OFF)
+    def _power_off(self) -> RequestGenerator[None]:
+        node = self.node_to_fence
+        expires_s = self.watch.find_remaining_s(self.snapshot, agent_lock_key(node), self.now_s)
+        timeout_s = expires_s if expires_s > 0 else POWER_OFF_TIMEOUT_S
+        until_s = self.now_s + timeout_s
+        yield from self.power_offs.request(node, until_s, self.snapshot)
+
+    @performs(protocol.TAKE_AGENT_LOCK)
+    def _take_agent_lock(self) -> RequestGenerator[None]:
+        key = agent_lock_key(self.node_to_fence)
+        taken = Lock.from_document(self.snapshot[key]).acquire(FENCING_OWNER, self.timing.lock_ttl_s)
+        yield from self.transact({key: taken.to_document()})
+        if self.granted:
+            yield from ask(EmitEvent("lock_acquired", {"lock": key}))
+
+    @performs(protocol.RESTART_LOCK_COUNT)
+    def _restart_lock_count(self) -> None:
+        self.watch.tracker.extend(agent_lock_key(self.lease_requests.unanswered[0].node), self.now_s)
+
+    @performs(protocol.AGREE)
+    def _agree(self) -> RequestGenerator[None]:
+        request = self.lease_requests.unanswered.pop(0)
+        self.departure.record_lease_request(request.node, self.now_s)
+        yield from ask(SendAgreement(request.node, request.number))
+
+    @performs(protocol.DROP_LEASE_REQUEST)
+    def _drop_lease_request(self) -> None:
+        del self.lease_requests.unanswered[0]
+
+    @performs(protocol.FORGET_MASTER_STATE)
+    def _forget_master_state(self) -> None:
+        self.decisions.forget_decisions()
+
+
+def _decisive_revisions(snapshot: Snapshot) -> dict[str, int]:
+    """The revisions of all documents on which a decision depends.
+
+    Heartbeats and renewals are left out: :class:`NodeObservations` holds what a decision needs of them.
+    """
+    return {
+        key: document.revision
+        for key, document in snapshot.documents.items()
+        if not key.startswith(("heartbeat/", "lock/"))
+        or (key.startswith("lock/") and Lock.from_document(document).owner == FENCING_OWNER)
+    }

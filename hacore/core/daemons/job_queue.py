@@ -1,0 +1,530 @@
+"""The LRM's jobs: which one is next, which are running, and which must pause after a failure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
+from hacore.core.daemons.shutdown import ShutdownStops
+from hacore.core.daemons.start_gate import NodeChecks, StartGate
+from hacore.core.documents.checks import DISABLED, is_usable
+from hacore.core.documents.schema import ServiceRecord, member_key
+from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
+
+MIN_BATCH_SIZE, MAX_BATCH_SIZE = 5, 64
+"""How many jobs one step starts, if not just one. More would delay the next renewal."""
+MAX_EARLY_CHECKS = 2
+"""Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
+
+
+def is_retried(state: str, code: str) -> bool:
+    """Whether a job with this outcome is executed again, instead of being answered.
+
+    After a live move with an unknown outcome, the service may run on either node, so the master must get no answer.
+    """
+    return code in {"retry", "busy"} or (state, code) == ("migrate", "unknown")
+
+
+class RunningJobs:
+    """The jobs that have a worker, and when each service had its last one. A service has at most one at a time."""
+
+    def __init__(self, monitor_s: float) -> None:
+        self._monitor_s = monitor_s
+        self.running: dict[str, Job] = {}
+        """By service."""
+        self.starting: Job | None = None
+        """The job whose worker is being started."""
+        self.outcomes: tuple[Outcome, ...] = ()
+        """Collected outcomes that are not yet recorded."""
+        self.blocked: set[str] = set()
+        """Services that get no worker, because a second copy is being stopped."""
+        self.kept: set[str] = set()
+        """Services whose last job was a start or a check, so that they are kept running without the master."""
+        self.self_reporting: set[str] = set()
+        """Services that cannot fail without a notice, and have had none since their last job began."""
+        self.last_started_s: dict[str, float] = {}
+        """By service: when the round began that started its last worker; -inf if it may have ended since."""
+        self._notices_s: dict[str, list[float]] = {}
+        """By service: when notices of its exit have made a check due."""
+
+    def is_busy(self, sid: str) -> bool:
+        return sid in self.running or sid in self.blocked
+
+    def record_start(self, job: Job, round_start_s: float) -> None:
+        self.starting = self.running[job.sid] = job
+        self.last_started_s[job.sid] = round_start_s
+        self.self_reporting.add(job.sid)  # already now, because a notice may precede the outcome
+        if job.state in {"started", "watch"}:
+            self.kept.add(job.sid)
+        else:
+            self.kept.discard(job.sid)
+
+    def record_end(self, outcome: Outcome) -> None:
+        del self.running[outcome.sid]
+        if not outcome.is_self_reporting:
+            self.self_reporting.discard(outcome.sid)
+
+    def record_notice(self, sid: str, now_s: float) -> None:
+        """Make a check of the service due, because it may have exited."""
+        self.self_reporting.discard(sid)
+        recent_s = [at_s for at_s in self._notices_s.get(sid, ()) if now_s - at_s < self._monitor_s]
+        if sid in self.kept and len(recent_s) < MAX_EARLY_CHECKS:
+            self._notices_s[sid] = [*recent_s, now_s]
+            self.last_started_s[sid] = -inf
+
+    def forget_unstarted(self) -> None:
+        """Forget the job whose worker could not be started; it is selected again when it is due."""
+        if self.starting:
+            self.running.pop(self.starting.sid, None)
+            self.self_reporting.discard(self.starting.sid)
+            self.starting = None
+
+    def forget_all(self) -> None:
+        """Forget all workers and their outcomes, so that each service is due for a check."""
+        self.outcomes = ()
+        self.running.clear()
+        self.last_started_s.clear()
+        self.self_reporting.clear()
+        self.kept.clear()
+
+
+class CrashWindow:
+    """The unexpected exits that one LRM has found, and that still count towards ``crash_limit``.
+
+    The time that workers and health checks need does not count towards ``crash_window_s``. Otherwise a service that is
+    slow to fail or to recover would be restarted on one node for ever.
+    """
+
+    def __init__(self, timing: Timing) -> None:
+        self._timing = timing
+        self.watched: set[str] = set()
+        """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
+        self._expiries_s: dict[str, list[float]] = {}
+        """By service: until when each exit counts."""
+        self._spawned_s: dict[str, float] = {}
+        """By service: when its last worker was started."""
+
+    def counts_any_exit(self, now_s: float) -> bool:
+        return any(self._list_counted(sid, now_s) for sid in self._expiries_s)
+
+    def is_looping(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the service's next exit reaches ``crash_limit``."""
+        return len(self._list_counted(sid, now_s)) + 1 >= self._get_limit(sid, duties)
+
+    def _get_limit(self, sid: str, duties: NodeDuties) -> int:
+        return duties.resource_or_default(sid).crash_limit or self._timing.crash_limit
+
+    def _list_counted(self, sid: str, now_s: float) -> list[float]:
+        return [expiry_s for expiry_s in self._expiries_s.get(sid, ()) if now_s < expiry_s]
+
+    def record_start(self, sid: str, round_start_s: float) -> None:
+        self._spawned_s[sid] = round_start_s
+
+    def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> bool:
+        """Count an unexpected exit if the job has found one, and return whether it has."""
+        was_restored = job.purpose is Purpose.UPKEEP and outcome.started
+        restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
+        is_intended = job.restart or outcome.holder or outcome.is_core_intact
+        found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
+        if found_down or restarted or outcome.started:
+            self._leave_out_worker(job.sid, now_s)
+        has_crashed = (found_down or restarted) and job.sid in self.watched
+        if has_crashed:
+            self._count_exit(job, outcome, self._get_limit(job.sid, duties), now_s)
+        is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
+        if is_own_stop or outcome.busy:  # a backup removes its lock before it starts the service again
+            self.watched.discard(job.sid)
+        else:
+            self.watched.add(job.sid)
+        return has_crashed
+
+    def _leave_out_worker(self, sid: str, now_s: float) -> None:
+        """Extend the window by the time of the worker that has just ended."""
+        if sid in self._expiries_s:
+            self._expiries_s[sid] = [expiry_s + now_s - self._spawned_s[sid] for expiry_s in self._expiries_s[sid]]
+
+    def _count_exit(self, job: Job, outcome: Outcome, limit: int, now_s: float) -> None:
+        """Count an exit, or begin again after the one that has reached the limit."""
+        expiry_s = now_s + self._timing.crash_window_s + (limit - 1) * outcome.detection_s
+        self._expiries_s[job.sid] = [] if job.crash_looping else [*self._list_counted(job.sid, now_s), expiry_s]
+
+    def forget_all(self) -> None:
+        self.watched.clear()
+        self._expiries_s.clear()
+
+
+class FailedStops(NamedTuple):
+    """The stops for one request that have failed in a row. Another request does not wait for them."""
+
+    request_id: str
+    tries: int
+    retry_s: float
+
+
+class Retries:
+    """The requests that must be executed again, and the pauses before that."""
+
+    def __init__(self, timing: Timing) -> None:
+        self._timing = timing
+        self.stop_pause_s: Callable[[int], float] = partial(start_pause_s, timing)
+        """Returns the pause after a number of failed stops."""
+        self.failed_starts_s: dict[str, list[float]] = {}
+        """By request id: when starts have failed here since the last outcome for the master."""
+        self._failed_stops: dict[str, FailedStops] = {}
+        """By service, if its last job could not stop it."""
+        self._locked_requests: dict[str, str] = {}
+        """By service: the request whose last job has found it locked outside hacore."""
+
+    def remembers_failures(self) -> bool:
+        """Whether a failed start, move or stop may still delay the next one."""
+        return bool(self.failed_starts_s or self._failed_stops)
+
+    def record_outcome(self, outcome: Outcome, now_s: float) -> None:
+        """Begin a pause if the job could not stop its service, or found it locked; otherwise end such pauses."""
+        last = self._failed_stops.pop(outcome.sid, None)
+        if outcome.code == "stuck" or (outcome.problem and outcome.problem.is_cleanup):
+            tries = last.tries + 1 if last and last.request_id == outcome.request_id else 1
+            self._failed_stops[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + self.stop_pause_s(tries))
+        self._locked_requests.pop(outcome.sid, None)
+        if outcome.code == "busy" and outcome.busy:
+            self._locked_requests[outcome.sid] = outcome.request_id
+
+    def is_stop_paused(self, sid: str, request_id: str, now_s: float) -> bool:
+        last = self._failed_stops.get(sid)
+        return last is not None and last.request_id == request_id and now_s < last.retry_s
+
+    def is_paused(self, sid: str, request_id: str, now_s: float, round_start_s: float, workers: RunningJobs) -> bool:
+        """Whether the request must not be repeated yet: after a failed stop, a lock, or a failed start this round."""
+        is_locked = self._locked_requests.get(sid) == request_id
+        return (
+            self.is_stop_paused(sid, request_id, now_s)
+            or (is_locked and round_start_s - workers.last_started_s.get(sid, -inf) < self._timing.monitor_s)
+            or (request_id in self.failed_starts_s and workers.last_started_s.get(sid, 0.0) >= round_start_s)
+        )
+
+    def is_start_paused(self, job: Job, record: ServiceRecord, waiting_since_s: float, now_s: float) -> bool:
+        """Whether the pause after the failed starts of the request, here and on other nodes, still lasts."""
+        failed_starts_s = self.failed_starts_s.get(record.request_id, [])
+        began_s = failed_starts_s[-1] if failed_starts_s else waiting_since_s
+        failures = len(failed_starts_s)
+        if job.state == "started":
+            failures += record.failed_cycles
+        return now_s - began_s < start_pause_s(self._timing, failures)
+
+
+class Backlog:
+    """The jobs for the master's requests that were due at the last selection, and have no worker yet."""
+
+    def __init__(self) -> None:
+        self.waiting: list[Job] = []
+        """The jobs for which a worker is free, first the one that has waited longest, then by priority."""
+        self.ready_job: Job | None = None
+        """The first of them for which it is not too early."""
+        self.early: set[str] = set()
+        """Services whose start or stop must still pause or wait, or whose live move waits for the target's LRM."""
+        self.since_s: dict[tuple[str, str], float] = {}
+        """By service and request id: since when the job has waited for a worker."""
+
+    def admit(self, due: list[Job], workers: RunningJobs, duties: NodeDuties) -> None:
+        """Keep those of the due jobs for which a worker is free."""
+        free = duties.count_free_workers(workers.running.values())
+        # Live moves may take an hour, so they leave one worker for other jobs.
+        heavy = (job for job in workers.running.values() if duties.find_pool(job) is Pool.HEAVY)
+        has_spare = all(job.state == "migrate" for job in heavy)
+
+        def has_room(job: Job) -> bool:
+            pool = duties.find_pool(job)
+            is_brief = job.state != "migrate" or job.request_id in duties.cancelled_moves
+            return free[pool] > 0 or (pool is Pool.HEAVY and has_spare and is_brief)
+
+        self.waiting = list(filter(has_room, due))
+        self.ready_job = next((job for job in self.waiting if job.sid not in self.early), None)
+
+    def list_batch(self, workers: RunningJobs, duties: NodeDuties) -> list[Job]:
+        """Return the jobs to spawn with the ready one, if many light ones are ready: they need no read each."""
+        if self.ready_job is None or (pool := duties.find_pool(self.ready_job)) is Pool.HEAVY:
+            return []
+        ready = [job for job in self.waiting if job.sid not in self.early and duties.find_pool(job) is pool]
+        free = duties.count_free_workers(workers.running.values())[pool]
+        return ready[1 : min(free, MAX_BATCH_SIZE)] if len(ready) >= MIN_BATCH_SIZE else []
+
+
+class JobQueue:
+    """The jobs of one LRM: for the master's requests, for the shutdown, and for the upkeep without a master."""
+
+    def __init__(self, timing: Timing) -> None:
+        self.timing = timing
+        self.changes = StatusChanges()
+        self.node_checks = NodeChecks()
+        self.start_gate = StartGate(self.node_checks, self.changes)
+        self.workers = RunningJobs(timing.monitor_s)
+        self.retries = Retries(timing)
+        self.crashes = CrashWindow(timing)
+        self.backlog = Backlog()
+        self.stops = ShutdownStops()
+        self.upkeep_job: Job | None = None
+        """Starts a service of this node again if it has crashed, without a request of the master."""
+        self.chosen_job: Job | None = None
+        self.further_jobs: list[Job] = []
+        """The jobs that were chosen together with that one."""
+        self._members_down: dict[str, set[str]] = {}
+        """By group: the members that its last job had to keep stopped, or to stop for a restart."""
+        self._job_versions: dict[str, int] = {}
+        """By service: the version of the configuration in its last job."""
+
+    # ----------------------------------------------------------------------------------------------- outcomes
+
+    def record_outcomes(self, outcomes: tuple[Outcome, ...], duties: NodeDuties, now_s: float) -> None:
+        """Process the outcomes of finished workers, and exit notices."""
+        self.changes.note_obsolete_problems(duties)
+        for outcome in outcomes:
+            self.changes.record_health(outcome, duties)
+            if outcome.code == EXIT_NOTICE:
+                self.workers.record_notice(outcome.sid, now_s)
+                continue
+            job = self.workers.running.get(outcome.sid)
+            if job is None or job.request_id != outcome.request_id:
+                continue  # an exception has interrupted the spawn of its worker, or an earlier call of this method
+            self.workers.record_end(outcome)
+            self.changes.record_problem(job, outcome, duties)
+            self.changes.record_lock(outcome, duties)
+            self.changes.record_start(outcome, duties, now_s)
+            self.retries.record_outcome(outcome, now_s)
+            self.start_gate.record_outcome(job, outcome, duties)
+            if self.crashes.record_outcome(job, outcome, duties, now_s):
+                self.changes.exits[job.sid] += 1
+                if outcome.failed_member:
+                    self.changes.exits[member_key(job.sid, outcome.failed_member)] += 1
+            if outcome.code == "success" and (outcome.started or job.state == "new"):
+                self.changes.versions[job.sid] = job.version
+            self._record_members(job, outcome, duties)
+            self._settle_request(job, outcome, duties, now_s)
+
+    def _record_members(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
+        """Count the failures of optional members, and note the restarts and changes that members have got."""
+        self.changes.exits.update(member_key(job.sid, member) for member in outcome.failed_optional)
+        if outcome.is_updated and not self._is_restart_requested(job.sid, duties):
+            self.changes.record_progress(job.sid, job.version)
+        if outcome.code != "success":
+            return
+        stopped = {part.partition(":")[2] for part, health in outcome.health.items() if health.state == DISABLED}
+        for name, number in job.member_restarts.items():
+            if name in stopped or outcome.started or job.state == "new":
+                self.changes.record_progress(member_key(job.sid, name), number)
+
+    def _settle_request(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
+        """Answer the job's request, or note that it must be executed again."""
+        if outcome.code == "busy":
+            if not outcome.busy:  # the worker has only cleared the way for a stop
+                self.stops.attempted.discard(job.sid)
+            elif outcome.busy.is_upgrade and job.purpose is Purpose.SHUTDOWN:
+                self.stops.postpone(job.sid)
+        elif job.purpose is Purpose.UPKEEP:
+            return
+        elif job.purpose is Purpose.SHUTDOWN:
+            (self.stops.stopped if outcome.code == "success" else self.stops.failed).add(job.sid)
+        elif is_retried(job.state, outcome.code):
+            self.retries.failed_starts_s.setdefault(outcome.request_id, []).append(now_s)
+        else:
+            self.retries.failed_starts_s.pop(outcome.request_id, None)
+            self.changes.record_result(job, outcome, duties)
+
+    def report_shutdown_stops(self, duties: NodeDuties) -> None:
+        """Answer the requests of frozen services that were stopped for the shutdown, and list the other such services.
+
+        If this node does not return, the master starts the frozen ones elsewhere.
+        """
+        for sid, record in duties.local_records:
+            id_ = record.request_id
+            if record.state == "freeze" and sid in self.stops.stopped and id_ not in duties.lrm_status.results:
+                self.changes.results[id_] = "success"
+            elif record.state == "started" and sid in self.stops.stopped:
+                self.changes.not_running.add(id_)
+
+    def record_kill(self) -> None:
+        """Forget all workers and their outcomes, and check the services as soon as the node is guarded again."""
+        self.workers.forget_all()
+        self.crashes.forget_all()
+        self.changes.forget_outcomes()
+        self.start_gate = StartGate(self.node_checks, self.changes)
+
+    def find_routine_checks(self, duties: NodeDuties) -> frozenset[str]:
+        """Return the services whose running check, if it succeeds, leaves nothing to publish and no job to start."""
+        return frozenset(
+            sid
+            for sid, record in duties.local_records
+            if (job := self.workers.running.get(sid))
+            and is_check(job)
+            and not job.member_restarts
+            and job.request_id == record.request_id
+            and duties.lrm_status.results.get(job.request_id) == "success"
+            and sid not in duties.lrm_status.problems
+            and self.workers.last_started_s[sid] > -inf
+            and not self.start_gate.is_check_due(sid, duties)
+            and not (job.state == "watch" and self._is_restart_due(sid, duties))
+        )
+
+    # ----------------------------------------------------------------------------------- selecting the next job
+
+    def select_stop(self, duties: NodeDuties, now_s: float) -> None:
+        """Select a service to stop for the shutdown."""
+        free = duties.count_free_workers(self.workers.running.values())
+
+        def can_begin(job: Job) -> bool:
+            is_paused = self.retries.is_paused(job.sid, job.request_id, now_s, now_s, self.workers)
+            return free[duties.find_pool(job)] > 0 and not is_paused and not self.workers.is_busy(job.sid)
+
+        self.stops.select(duties, self.workers.running, can_begin)
+
+    def select_upkeep(self, duties: NodeDuties, now_s: float) -> None:
+        """Select the service whose check is most overdue, of those that were started when the status was last read."""
+        workers = self.workers
+        due = [
+            (workers.last_started_s[sid], sid)
+            for sid, record in duties.local_records
+            if record.state == "started"
+            and sid in workers.kept
+            and sid in duties.resources
+            and self.node_checks.are_passing(sid)
+            and not workers.is_busy(sid)
+            and not self.retries.is_stop_paused(sid, Purpose.UPKEEP.make_request_id(sid), now_s)
+            and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
+        ]
+        self.upkeep_job = None
+        if due and len(workers.running) < MAX_PROBES:
+            _, sid = min(due)
+            job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
+            request_id = Purpose.UPKEEP.make_request_id(sid)
+            self.upkeep_job = job and replace(self._add_restarts(job, duties), request_id=request_id)
+
+    def end_upkeep(self) -> None:
+        """Start no service without a request any more: unguarded, this node may lose any of them."""
+        self.workers.kept.clear()
+
+    def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
+        """Select the job that has waited longest."""
+        self.backlog.admit(self._list_due_jobs(duties, now_s, round_start_s), self.workers, duties)
+
+    def _list_due_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
+        """Return the jobs that are due, in order, and note those for which it is too early."""
+        waiting_since_s: dict[tuple[str, str], float] = {}
+        self.backlog.early.clear()
+        self.start_gate.searches.clear()
+        self.start_gate.checked.clear()
+        jobs: list[tuple[float, int, Job]] = []
+        for sid, record in duties.local_records:
+            if (job := self._make_due_job(sid, record, duties, now_s, round_start_s)) is None:
+                continue
+            key = sid, record.request_id
+            since_s = waiting_since_s[key] = self.backlog.since_s.get(key, now_s)
+            awaits_target = duties.is_too_early(record)
+            if awaits_target and (record.cancellation or now_s - since_s >= self.timing.lock_ttl_s):
+                job = replace(job, is_target_overdue=True)
+                awaits_target = False
+            is_delayed = awaits_target or duties.awaits_dependents(job, now_s - since_s)
+            if self.start_gate.must_wait(job, duties, now_s - since_s):
+                self.backlog.early.add(sid)
+                self.workers.kept.discard(sid)
+            elif is_delayed or self.retries.is_start_paused(job, record, since_s, now_s):
+                self.backlog.early.add(sid)
+            jobs.append((since_s, -duties.resource_or_default(sid).priority, job))
+        self.backlog.since_s = waiting_since_s
+        return [job for _, _, job in sorted(jobs, key=lambda entry: entry[:2])]
+
+    def _make_due_job(
+        self, sid: str, record: ServiceRecord, duties: NodeDuties, now_s: float, round_start_s: float
+    ) -> Job | None:
+        """Return the job for a request without an answer, or for a check that is due."""
+        if record.state == "started" and sid in self.stops.attempted:  # during the drain after a failed stop
+            return None
+        outcome = self.changes.get_result(record.request_id, duties)
+        runs = (record.state, outcome) == ("started", "success")
+        restart = runs and self._is_restart_due(sid, duties)
+        is_awaited = runs and self.start_gate.is_check_due(sid, duties)
+        if is_awaited:
+            is_awaited = is_usable(duties.resource_or_default(sid), self.changes.get_health(record.request_id, duties))
+        is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
+        is_due = not outcome or restart or is_awaited or is_check_due or (runs and self._has_member_news(sid, duties))
+        if not is_due or self.workers.is_busy(sid):
+            return None
+        if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
+            return None
+        tries = len(self.retries.failed_starts_s.get(record.request_id, ()))
+        looping = self.crashes.is_looping(sid, duties, now_s)
+        job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart, crash_looping=looping)
+        job = job and self._add_restarts(job, duties)
+        if job and job.state == "watch" and sid not in self.crashes.watched:
+            return replace(job, is_exit_expected=True, crash_looping=False)
+        return job
+
+    def _is_check_due(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
+        interval_s = self.timing.monitor_s
+        if sid in self.workers.self_reporting:
+            resource = duties.resource_or_default(sid)
+            if not (resource.health or resource.member_health):  # a new health check begins with the next probe
+                interval_s = self.timing.search_s
+        return now_s - self.workers.last_started_s.get(sid, 0.0) >= interval_s
+
+    def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
+        """Whether an operator has requested a restart since the service was started, and a start could follow."""
+        return self._is_restart_requested(sid, duties) and self.node_checks.are_passing(sid)
+
+    def _is_restart_requested(self, sid: str, duties: NodeDuties) -> bool:
+        resource = duties.resources.get(sid)
+        return resource is not None and self.changes.get_version(sid, duties) < resource.restart_version
+
+    def _find_member_restarts(self, sid: str, duties: NodeDuties) -> dict[str, int]:
+        """Return the requested restarts for which the members have not been stopped yet."""
+        requested = duties.resource_or_default(sid).member_restarts.items()
+        return {name: it for name, it in requested if self.changes.get_version(member_key(sid, name), duties) != it}
+
+    def _has_member_news(self, sid: str, duties: NodeDuties) -> bool:
+        """Whether a member was added since the group's last job, or other members must be down than in that job."""
+        resource, last_version = duties.resources.get(sid), self._job_versions.get(sid, 0)
+        if resource and any(last_version < added <= resource.version for added in resource.added_versions.values()):
+            return True
+        if resource is None or not (resource.stopped_members or resource.member_restarts):
+            return sid in self._members_down
+        down = {*resource.stopped_members, *self._find_member_restarts(sid, duties)}
+        return down != self._members_down.get(sid, set())
+
+    def _add_restarts(self, job: Job, duties: NodeDuties) -> Job:
+        """Return the job with the requested restarts of members, and with the limit of the pauses between retries."""
+        restarts = self._find_member_restarts(job.sid, duties)
+        if not (restarts or job.optional_members or job.stopped_members):
+            return job
+        return replace(job, member_restarts=restarts, max_start_pause_s=self.timing.max_start_pause_s)
+
+    # ---------------------------------------------------------------------------------------- starting workers
+
+    def choose_ready_job(self, duties: NodeDuties) -> None:
+        """Choose the ready job, with those that can be spawned together with it."""
+        self.chosen_job = self.backlog.ready_job
+        self.further_jobs = self.backlog.list_batch(self.workers, duties)
+
+    def forget_chosen(self) -> None:
+        """Forget the jobs that were chosen but not spawned; they are selected again if they are still due."""
+        self.chosen_job, self.further_jobs = None, []
+        self.workers.forget_unstarted()
+
+    def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
+        """Mark the chosen job as running, and return it."""
+        job = self.chosen_job
+        if job is None:
+            raise RuntimeError("no job was chosen")
+        self.chosen_job = None
+        if is_shutdown and job.state not in {"started", "watch", "stopped"}:
+            job = replace(job, is_urgent=True)
+        self.workers.record_start(job, round_start_s)
+        self.crashes.record_start(job.sid, round_start_s)
+        self.stops.record_start(job)
+        self._job_versions[job.sid] = job.version
+        self._members_down.pop(job.sid, None)
+        if down := {*job.stopped_members, *job.member_restarts}:
+            self._members_down[job.sid] = down
+        return job

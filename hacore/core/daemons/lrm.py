@@ -1,0 +1,615 @@
+"""The LRM: the code for the facts and actions of its table."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import inf
+from typing import ClassVar
+
+from hacore.core.daemons.assignments import NodeDuties, StatusChanges
+from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.core.daemons.defects import WATCHDOG, DefectReporter
+from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
+from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
+from hacore.core.daemons.shutdown import LrmShutdown
+from hacore.core.documents.node_reports import (
+    CHECKS_REPORT,
+    COPIES_REPORT,
+    DEFECTS_REPORT,
+    HANGS_REPORT,
+    PRESENCE_REPORT,
+    drill_request_key,
+)
+from hacore.core.documents.rules import compile_rules, rules_of
+from hacore.core.documents.schema import (
+    ADMITTED,
+    MEMBERS,
+    PEERS,
+    RELEASE_MODES,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATUS,
+    DocumentCache,
+    LrmStatus,
+    admitted_of,
+    dump,
+    lrm_key,
+    lrm_of,
+    members_of,
+    resources_of,
+    settings_of,
+    status_of,
+)
+from hacore.core.manager.node_checks import check_reports_of
+from hacore.core.manager.node_lifecycle import is_from_this_boot, machine_key
+from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.requests import (
+    JSON,
+    Clock,
+    CollectAgreements,
+    CollectOutcomes,
+    Committed,
+    Document,
+    EmitEvent,
+    FindServices,
+    ListStarted,
+    Read,
+    RequestGenerator,
+    Sleep,
+    Snapshot,
+    Spawn,
+    Unavailable,
+    ask,
+)
+from hacore.core.protocol.table import Action, Fact, Table
+from hacore.core.protocol.tables import MAINTENANCE_REQUESTED
+from hacore.core.protocol.tables import lrm_table as protocol
+
+_MODE_BY_ACTION = {
+    protocol.SET_MODE_ACTIVE: "active",
+    protocol.SET_MODE_IDLE: "idle",
+    protocol.SET_MODE_RESTART: "restart",
+    protocol.SET_MODE_SHUTDOWN: "shutdown",
+    protocol.SET_MODE_MAINTENANCE: "maintenance",
+    protocol.SET_MODE_DISARM: "disarm",
+}
+_OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UPKEEP_READY})
+"""States whose rows use one of these facts do not wait for the store."""
+
+
+class DocumentView:
+    """The valid documents that an LRM has read last, and what it has parsed of them."""
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.snapshot = Snapshot({}, 0)
+        self.read_s: float | None = None
+        """When the snapshot was read; None until this process has read valid documents."""
+        self.cache = DocumentCache()
+        self._cached_duties: tuple[object, NodeDuties] | None = None
+        """The last :class:`NodeDuties`, and the documents from which they were made."""
+
+    @property
+    def has_documents(self) -> bool:
+        return self.read_s is not None
+
+    def make_duties(self, snapshot: Snapshot) -> NodeDuties:
+        """Return the node's duties by these documents: the same object as before, unless they differ."""
+        status = self.cache.read(snapshot, STATUS, status_of)
+        resources = self.cache.read(snapshot, RESOURCES, resources_of)
+        lrm_status = self.cache.read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node))
+        settings = self.cache.read(snapshot, SETTINGS, settings_of)
+        targets = {record.target for record in status.services.values() if record.state == "migrate"}
+        guarding_nodes = frozenset([node for node in targets if _is_guarding(snapshot, node)])
+        start_orders = self.cache.read(snapshot, RULES, start_orders_of)
+        ordered_starts = find_ordered_starts(snapshot, status, start_orders)
+        admitted = self.cache.read(snapshot, ADMITTED, admitted_of)
+        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts, admitted, start_orders)
+        if self._cached_duties is None or inputs != self._cached_duties[0]:
+            self._cached_duties = inputs, NodeDuties(self.node, *inputs)
+        return self._cached_duties[1]
+
+
+@dataclass
+class LrmRound:
+    """What has happened in one round of an LRM, and in the round before."""
+
+    is_recovering: bool = False
+    """Whether an exception has interrupted the round before."""
+    is_retrying: bool = False
+    """Whether the round before has tried to keep the lease without the store."""
+    was_interrupted: bool = False
+    has_worked: bool = False
+    """Whether this round has published, or started a worker."""
+    is_start_cleared: bool = False
+    """Whether a start no longer waits for node checks, so that the next round is due at once."""
+    retry_s: float = inf
+    """When the next round must begin, if this one has tried to keep the lease without the store."""
+
+    def make_next(self) -> LrmRound:
+        return LrmRound(is_recovering=self.was_interrupted, is_retrying=self.retry_s < inf)
+
+    def find_next_due_s(self, now_s: float) -> float:
+        """Return when the next round must begin at the latest."""
+        return now_s if self.is_start_cleared else self.retry_s
+
+
+@dataclass
+class Publication:
+    """The mode that an LRM publishes next, and whether it has published one in which it releases its services."""
+
+    status: LrmStatus
+    """The status as last read, with the mode that a row chose."""
+    is_release_published: bool = False
+
+    def choose_mode(self, mode: str, duties: NodeDuties) -> None:
+        current = duties.lrm_status
+        # The published generation may be lost with an invalid document. No earlier freeze may answer the next request.
+        generation = max([current.generation, *(record.generation for _, record in duties.local_records)])
+        if mode in RELEASE_MODES:
+            generation += 1
+        self.status = LrmStatus(mode, generation, current.results)
+
+    def begin(self, changes: StatusChanges, duties: NodeDuties) -> LrmStatus:
+        """Return the document to write."""
+        self.is_release_published = False
+        return changes.make_status(self.status.mode, self.status.generation, duties)
+
+    def confirm(self, changes: StatusChanges) -> None:
+        """Record that the store has confirmed the write."""
+        self.is_release_published = self.status.mode in RELEASE_MODES
+        changes.mark_published()
+
+
+class Lrm(Daemon):
+    """The local resource manager of one node; it starts, stops and moves the services there."""
+
+    table = protocol.LRM
+    name = "lrm"
+    wake_on: ClassVar[tuple[str, ...]] = ("manager/", "settings")
+    job_facts = frozenset({protocol.JOB_READY, protocol.STOP_READY})
+    """Jobs are selected only in states whose rows use one of these facts."""
+
+    def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
+        super().__init__(node, timing, tables)
+        self.view = DocumentView(node)
+        self.duties = self._read_duties(self.view.snapshot)
+        self.publication = Publication(self.duties.lrm_status)
+        self.round = LrmRound()
+        self.lease = Lease(node, timing)
+        self.deadline = WatchdogDeadline(timing)
+        self.kill = FinalKill()
+        self.defects = DefectReporter(timing)
+        self.shutdown = LrmShutdown(node, timing)
+        self.jobs = JobQueue(timing)
+        self.presence_checks = PresenceChecks(timing.monitor_s)
+        self.copies = SecondCopies(tables, self.jobs.workers, timing.search_s)
+        self._reported_exception = ""
+
+    # -------------------------------------------------------------------------------------------------- facts
+
+    def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if not _OUTAGE_FACTS.isdisjoint(facts):
+            yield from self._read_without_store(facts)
+        else:
+            yield from self._read_with_store(facts)
+        if self.is_shutting_down:
+            yield from self._plan_shutdown(facts)
+
+    def postpones_shutdown(self) -> bool:
+        return self.quorate and self._holds_lock() and self.shutdown.awaits_arrival(self.duties, self.now_s)
+
+    def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if not self.view.has_documents and not self.jobs.stops.attempted:
+            started = yield from ask(ListStarted())
+            self.duties = NodeDuties.of_started(self.node, started)
+        if self.view.has_documents:
+            # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
+            excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
+            is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
+            self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
+            self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
+        if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
+            self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
+        self.jobs.select_stop(self.duties, self.now_s)
+
+    def _read_with_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if self.round.is_recovering or self._is_out_of_time():
+            self.now_s = yield from ask(Clock())
+            self.quorate = False
+            return
+        outcomes = yield from ask(CollectOutcomes())
+        self.jobs.workers.outcomes += self.defects.take_notices(outcomes)
+        answer = yield from ask(Read(self._list_keys()))
+        self.now_s = yield from ask(Clock())
+        self.quorate = not isinstance(answer, Unavailable)
+        if isinstance(answer, Unavailable):
+            self._record_outcomes()
+            return
+        self.read_revision = answer.revision
+        valid = yield from self.leave_out_invalid(answer)
+        if self.documents.is_blocked:
+            self.quorate = False  # the lock is renewed, and services are left alone
+        else:
+            self._follow_documents(valid)
+        self._record_outcomes()
+        if not self.job_facts.isdisjoint(facts):
+            self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
+        if self.jobs.workers.running or self.duties.records:
+            self.last_busy_s = self.now_s
+
+    def _list_keys(self) -> tuple[str, ...]:
+        """Return the prefixes of the documents to read."""
+        keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
+        keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
+        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node), drill_request_key("")]
+        if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
+            keys.append(CHECKS_REPORT.prefix)
+        return tuple(keys)
+
+    def _follow_documents(self, valid: Snapshot) -> None:
+        published = self.duties.lrm_status
+        self.duties = self._read_duties(valid)
+        if valid[RULES].revision != self.view.snapshot[RULES].revision:
+            self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
+        self.jobs.changes.restore_lost(published, self.duties)
+        self.view.snapshot, self.view.read_s = valid, self.now_s
+        self.publication.status = self.duties.lrm_status
+        if not self._holds_lock():
+            self.lease.lock = valid[agent_lock_key(self.node)]
+
+    def get_call_limit_s(self) -> float:
+        is_guarding = self._holds_lock() or self.public_state == "lost_agent_lock"
+        return self.deadline.kill_at_s if is_guarding else inf
+
+    def _is_out_of_time(self) -> bool:
+        """Whether another wait for the store would use up the time for killing the services."""
+        is_late = self.round_start_s >= self.deadline.kill_at_s
+        return is_late and self.round.is_retrying and self.state == "lost_agent_lock"
+
+    def _read_without_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if protocol.PEERS_AGREED in facts:
+            agreements = yield from ask(CollectAgreements())
+            self.lease.extension.record(agreements)
+        self.now_s = yield from ask(Clock())
+        self.round.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline.kill_at_s)
+        if protocol.UPKEEP_READY in facts:
+            self.jobs.select_upkeep(self.duties, self.now_s)
+
+    def _record_outcomes(self) -> None:
+        self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
+        if not is_from_this_boot(self.view.snapshot, lrm_key(self.node), self.node):
+            self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
+        self.jobs.report_shutdown_stops(self.duties)
+        self.jobs.workers.outcomes = ()
+
+    def run_round(self) -> RequestGenerator[Sleep | None]:
+        self.round = self.round.make_next()
+        self.deadline.begin_round()
+        sleep = yield from super().run_round()
+        if sleep is None:
+            return None
+        if self.is_shutting_down and self.state == "wait_for_agent_lock":
+            self.shutdown.count_unguarded_round(has_stops_left=self._has_untried_stops())
+        if self.state == "lost.killing":  # reads nothing, so one changed document would end every sleep at once
+            return Sleep(sleep.until_s)
+        # In other modes, the LRM releases its lock as soon as no worker is left.
+        checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
+        until_s = min(sleep.until_s, self.round.find_next_due_s(self.now_s))
+        return Sleep(until_s, sleep.since, sleep.wake_on, checks)
+
+    def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
+        """End a round that an unexpected exception has interrupted. Returns when the next one is due.
+
+        The state changed before the interrupted action, so the next round continues after it, as if the action had no
+        answer; the tables provide for that in every state. That round reads no documents, which may have caused the
+        exception. So even if each attempt fails, the lock is renewed in between, and services are left alone.
+        """
+        self.granted = False
+        self.deadline.was_accepted = False
+        self.publication.is_release_published = False
+        self.kill.is_nothing_left = False
+        self.round.was_interrupted = True
+        self.jobs.forget_chosen()
+        where = traceback.extract_tb(problem.__traceback__)[-1]
+        text = f"{problem!r} in {where.name}, {where.filename}:{where.lineno}"
+        if text != self._reported_exception:
+            self._reported_exception = text
+            yield from ask(EmitEvent("round_interrupted", {"problem": text}))
+        now_s = yield from ask(Clock())
+        return Sleep(now_s + self.timing.round_s / 2)
+
+    def forget_documents(self) -> None:
+        self.view.cache = DocumentCache()
+
+    def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
+        return self.view.make_duties(snapshot)
+
+    def _holds_lock(self) -> bool:
+        """Whether the lock in memory is the one that this LRM wrote; otherwise it is the one that was last read."""
+        return self.public_state in {"active", "maintenance"} and self.state not in {
+            "maintenance.empty",
+            "maintenance.empty_round_done",
+        }
+
+    evaluators: ClassVar[Evaluators[Lrm]] = {
+        **Daemon.evaluators,
+        protocol.FENCE_REQUESTED: lambda lrm: lrm.duties.is_fence_requested(),
+        protocol.ACTIVE_SERVICES: lambda lrm: lrm.duties.has_active_services(),
+        protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
+        protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
+        protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
+        protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.view.snapshot, lrm.node),
+        protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
+        protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
+        protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
+        protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
+        MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
+        protocol.DISARM_REQUESTED: lambda lrm: lrm.duties.status.is_disarming(),
+        protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals) and not lrm._can_move_services(),
+        protocol.POLICY_MIGRATE: lambda lrm: lrm._can_move_services(),
+        protocol.MODE_ACTIVE: lambda lrm: lrm.duties.lrm_status.mode == "active",
+        protocol.MODE_IDLE: lambda lrm: lrm.duties.lrm_status.mode == "idle",
+        protocol.MODE_RESTART: lambda lrm: lrm.duties.lrm_status.mode == "restart",
+        protocol.MODE_SHUTDOWN: lambda lrm: lrm.duties.lrm_status.mode == "shutdown",
+        protocol.MODE_MAINTENANCE: lambda lrm: lrm.duties.lrm_status.mode == "maintenance",
+        protocol.MODE_DISARM: lambda lrm: lrm.duties.lrm_status.mode == "disarm",
+        protocol.JOB_READY: lambda lrm: lrm.jobs.backlog.ready_job is not None,
+        protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job is not None,
+        protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
+        protocol.WORKER_RUNNING: lambda lrm: bool(lrm.jobs.workers.running),
+        protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news or lrm._shows_earlier_shutdown(),
+        protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
+        protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
+        protocol.RESUME_DUE: lambda lrm: lrm.deadline.is_resume_due,
+        protocol.NOTHING_LEFT: lambda lrm: lrm.kill.is_nothing_left,
+        protocol.RESET_NEEDED: lambda lrm: bool(lrm.kill.reset_reasons),
+        protocol.PEERS_KNOWN: lambda lrm: bool(lrm.lease.extension.needed),
+        protocol.PEERS_AGREED: lambda lrm: lrm.lease.extension.is_agreed,
+        protocol.KILL_DUE: lambda lrm: lrm.now_s >= lrm.deadline.kill_at_s,
+        protocol.UPKEEP_READY: lambda lrm: (
+            lrm.jobs.upkeep_job is not None and not (lrm.round.is_recovering or lrm._must_stop())
+        ),
+        protocol.GUARD_ATTEMPTS_LEFT: lambda lrm: lrm.is_shutting_down and lrm.shutdown.has_guard_attempts_left,
+        protocol.SERVICES_LEFT: lambda lrm: lrm.is_shutting_down and lrm._has_untried_stops(),
+        protocol.STOPS_UNREPORTED: lambda lrm: lrm.is_shutting_down and lrm._can_report_stops(),
+        protocol.STOP_DUE: lambda lrm: (
+            lrm._must_stop() and lrm.jobs.stops.next_job is not None and not lrm.round.is_recovering
+        ),
+        protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
+    }
+
+    def _can_move_services(self) -> bool:
+        must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
+        return must_move and not self.shutdown.has_drain_failed
+
+    def _shows_earlier_shutdown(self) -> bool:
+        return self.duties.lrm_status.is_stop_overdue and not self.shutdown.is_stop_overdue
+
+    def _must_stop(self) -> bool:
+        return self.is_shutting_down and not self._can_move_services()
+
+    def _has_ended_stops(self) -> bool:
+        return self.view.has_documents and self.jobs.stops.are_done(self.duties) and not self.jobs.workers.running
+
+    def _has_untried_stops(self) -> bool:
+        return bool(self.jobs.stops.find_untried(self.duties, self.jobs.workers.running))
+
+    def _can_report_stops(self) -> bool:
+        if self.deadline.may_have_orphan or self.duties.status.is_handed_over():
+            return False
+        frozen = {record.request_id for _, record in self.duties.local_records if record.state == "freeze"}
+        return self.shutdown.has_report_attempts_left and not frozen.isdisjoint(self.jobs.changes.results)
+
+    def _is_round_late(self) -> bool:
+        return self.round.has_worked and self.now_s - self.round_start_s > self.timing.round_s
+
+    def _lock_left_behind(self) -> bool:
+        return Lock.from_document(self.view.snapshot[agent_lock_key(self.node)]).owner == self.node
+
+    def _nothing_guarded(self) -> bool:
+        return self.duties.has_nothing_guarded() and not self.jobs.workers.running and not self.jobs.changes.has_news
+
+    # ----------------------------------------------------------------------------------- what the store checks
+
+    @store_checks(protocol.LOCK_AVAILABLE)
+    def _lock_available(self) -> dict[str, int] | None:
+        key = agent_lock_key(self.node)
+        document = self.view.snapshot[key]
+        return {key: document.revision} if Lock.from_document(document).owner in {"", self.node} else None
+
+    @store_checks(protocol.LOCK_OWNED)
+    def _lock_owned(self) -> dict[str, int] | None:
+        is_own = Lock.from_document(self.lease.lock).owner == self.node
+        return {agent_lock_key(self.node): self.lease.lock.revision} if is_own else None
+
+    @store_checks(protocol.NO_FENCE_MARK)
+    def _no_fence_mark(self) -> dict[str, int] | None:
+        return None if self.duties.is_fence_requested() else {STATUS: self.view.snapshot[STATUS].revision}
+
+    @store_checks(protocol.STATUS_UNCHANGED)
+    def _status_unchanged(self) -> dict[str, int]:
+        return {lrm_key(self.node): self.view.snapshot[lrm_key(self.node)].revision}
+
+    # -------------------------------------------------------------------------------------------- the watchdog
+
+    @performs(protocol.OPEN_WATCHDOG)
+    def _open_watchdog(self) -> RequestGenerator[None]:
+        now_s = yield from ask(Clock())
+        yield from self.deadline.open(now_s)
+
+    @performs(protocol.RESUME_WATCHDOG)
+    def _resume_watchdog(self) -> RequestGenerator[None]:
+        yield from self.deadline.resume()
+
+    @performs(protocol.KEEP_ALIVE)
+    def _keep_alive(self) -> RequestGenerator[None]:
+        yield from self.deadline.move(self.lease.sent_s)
+        if self.deadline.was_accepted:
+            self.lease.record_renewal()
+
+    @performs(protocol.CLOSE_WATCHDOG)
+    def _close_watchdog(self) -> RequestGenerator[None]:
+        self.lease.extension.rely_on(())
+        self.jobs.end_upkeep()
+        yield from self.deadline.close()
+
+    # ------------------------------------------------------------------------------------------------ the lock
+
+    @performs(protocol.TAKE_LOCK)
+    def _take_lock(self) -> RequestGenerator[None]:
+        before = Lock.from_document(self.view.snapshot[agent_lock_key(self.node)])
+        yield from self._write_lock(self.lease.add_peers(before.acquire(self.node, self.timing.lock_ttl_s)))
+        if self.granted:
+            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": agent_lock_key(self.node)}))
+
+    @performs(protocol.RENEW_LOCK)
+    def _renew_lock(self) -> RequestGenerator[None]:
+        heartbeat = yield from self.make_heartbeat()
+        renewed = Lock.from_document(self.lease.lock).renew()
+        yield from self._write_lock(self.lease.add_peers(renewed), heartbeat)
+        self.has_written_heartbeat = self.granted
+
+    @performs(protocol.RELEASE_LOCK)
+    def _release_lock(self) -> RequestGenerator[None]:
+        yield from self._write_lock(Lock.from_document(self.lease.lock).release())
+
+    @performs(protocol.LIST_PEERS)
+    def _list_peers(self) -> None:
+        self.lease.select_peers(self.view.snapshot, self.view.read_s or 0.0)
+
+    def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
+        self.lease.sent_s = yield from ask(Clock())
+        answer = yield from self.transact({agent_lock_key(self.node): lock.to_document(), **more})
+        if isinstance(answer, Committed):
+            self.lease.lock = Document(lock.to_document(), answer.revision)
+
+    # --------------------------------------------------------------------------------------- without the store
+
+    @performs(protocol.ASK_PEERS)
+    def _ask_peers(self) -> RequestGenerator[None]:
+        yield from ask(self.lease.extension.make_request(self.now_s))
+
+    @performs(protocol.EXTEND_DEADLINE)
+    def _extend_deadline(self) -> RequestGenerator[None]:
+        asked_s = self.lease.extension.asked_s or 0.0
+        self.lease.extension.close_request()
+        yield from self.deadline.move(asked_s)
+        if self.deadline.was_accepted and not self.lease.is_extended:
+            self.lease.is_extended = True
+            yield from ask(EmitEvent("lease_extended", {"peers": sorted(self.lease.extension.needed)}))
+
+    @performs(protocol.CHOOSE_UPKEEP)
+    def _choose_upkeep(self) -> None:
+        self.jobs.chosen_job = self.jobs.upkeep_job
+
+    @performs(protocol.KILL_SERVICES)
+    def _kill_services(self) -> RequestGenerator[None]:
+        self.jobs.record_kill()
+        order = KillOrder(
+            self.duties,
+            self.jobs.stops.stopped,
+            self.deadline.at_s,
+            self.lease.extension.missing,
+            has_documents=self.view.has_documents,
+            is_shutting_down=self.is_shutting_down,
+        )
+        yield from self.kill.kill_services(order)
+
+    @performs(protocol.END_ORPHANS)
+    def _end_orphans(self) -> RequestGenerator[None]:
+        self.deadline.is_resume_due = False
+        yield from self.kill.end_orphans()
+
+    # ----------------------------------------------------------------------------------- publishing and workers
+
+    @performs(*_MODE_BY_ACTION)
+    def _choose_mode(self, action: Action) -> None:
+        self.publication.choose_mode(_MODE_BY_ACTION[action], self.duties)
+
+    @performs(protocol.PUBLISH)
+    def _publish(self) -> RequestGenerator[None]:
+        self.round.has_worked = True
+        status = self.publication.begin(self.jobs.changes, self.duties)
+        status.is_stop_overdue = self.shutdown.is_stop_overdue
+        yield from self.transact({lrm_key(self.node): dump(status)})
+        if self.granted:
+            self.publication.confirm(self.jobs.changes)
+
+    def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
+        unchecked = self.jobs.start_gate.list_unchecked()
+        reports = yield from self._check_presence()
+        reports |= yield from self._check_copies()
+        reports |= yield from self._run_node_checks()
+        if self.quorate:
+            reports |= self.defects.make_reports(
+                self.view.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
+            )
+        self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
+        return reports
+
+    def _run_node_checks(self) -> RequestGenerator[dict[str, JSON]]:
+        checks, gate = self.jobs.node_checks, self.jobs.start_gate
+        yield from checks.collect_results(self.now_s, self.read_revision)
+        yield from checks.begin_runs(self.node, self.view.snapshot, gate.list_unchecked(), self.now_s)
+        reports = checks.make_reports(gate.list_held())
+        return CHECKS_REPORT.make_writes(self.node, reports, check_reports_of(self.view.snapshot, self.node))
+
+    def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
+        published = COPIES_REPORT.read(self.view.snapshot, self.node)
+        self.copies.reports = published | self.copies.reports
+        is_fresh = self.quorate and self.public_state != "lost_agent_lock"
+        yield from self.copies.run_round(self.duties, self.now_s, is_fresh=is_fresh)
+        return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)
+
+    def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:
+        checks, gate = self.presence_checks, self.jobs.start_gate
+        searches = [*self.duties.services_to_find, *gate.searches]
+        if jobs := checks.select(searches, self.jobs.workers.running, self.duties, self.now_s):
+            outcomes = yield from ask(FindServices(jobs))
+            checks.record(outcomes, self.now_s)
+            gate.record_searches(checks.answers, self.duties)
+        published = PRESENCE_REPORT.read(self.view.snapshot, self.node)
+        return PRESENCE_REPORT.make_writes(self.node, checks.make_report(), published)
+
+    @performs(protocol.CHOOSE_JOB)
+    def _choose_job(self) -> None:
+        self.jobs.choose_ready_job(self.duties)
+
+    @performs(protocol.CHOOSE_STOP)
+    def _choose_stop(self) -> None:
+        self.jobs.chosen_job = self.jobs.stops.next_job
+
+    @performs(protocol.STOP_UNGUARDED)
+    def _stop_unguarded(self) -> RequestGenerator[None]:
+        self.shutdown.end_guard_attempts()
+        # Each stop is tried once, because this LRM cannot protect the cluster from a service by staying.
+        while self.jobs.stops.is_next_untried():
+            self._choose_stop()
+            yield from self._spawn_worker()
+            self.jobs.select_stop(self.duties, self.now_s)
+
+    @performs(protocol.SPAWN_WORKER)
+    def _spawn_worker(self) -> RequestGenerator[None]:
+        self.round.has_worked = True
+        if self.jobs.chosen_job is None:
+            return  # an exception has interrupted the round before the choice
+        jobs = [self.jobs.chosen_job, *self.jobs.further_jobs]
+        self.jobs.further_jobs = []
+        is_shutdown = self.is_shutting_down or self.duties.status.shutdown
+        for job in jobs:
+            self.jobs.chosen_job = job
+            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=is_shutdown)))
+            self.jobs.workers.starting = None
+
+
+def _is_guarding(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node's LRM owns its lock, in a mode in which it keeps guarding services that arrive."""
+    modes = {"active", "maintenance", "restart", "disarm"}
+    return Lock.from_document(snapshot[agent_lock_key(node)]).owner == node and lrm_of(snapshot, node).mode in modes

@@ -1,0 +1,190 @@
+"""An LRM's searches for services that run on its node, but belong on another one.
+
+Presence checks precede the first start of a new service. Later copies are a matter of the copy table, whose facts and
+actions have their code here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from math import inf
+from typing import ClassVar
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.daemons.job_queue import RunningJobs
+from hacore.core.documents.schema import CopyReport, reason_entry
+from hacore.core.protocol.requests import (
+    EmitEvent,
+    FindCopies,
+    Job,
+    Outcome,
+    RequestGenerator,
+    RowDecision,
+    RowsDecided,
+    StopCopy,
+    WallClock,
+    ask,
+)
+from hacore.core.protocol.table import Row, Table
+from hacore.core.protocol.tables import copy_table as protocol
+
+LIGHT_SEARCHES_PER_WORKER = 4
+"""How many presence checks run per light worker. One costs less than the round that publishes its answer."""
+
+
+class PresenceChecks:
+    """Which new services of other nodes run on this one: what the LRM must still check, and its answers for the master.
+
+    An answer is checked again after ``monitor_s``, so a service that was found running, and stopped since, can start.
+    """
+
+    def __init__(self, monitor_s: float) -> None:
+        self.monitor_s = monitor_s
+        self.answers: dict[str, str] = {}
+        """By request id: ``running``, ``absent`` or ``unknown``."""
+        self._answered_s: dict[str, float] = {}
+        self._reasons: dict[str, str] = {}
+
+    def select(self, jobs: Sequence[Job], busy: Collection[str], duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
+        """Return the checks that are due, and forget answers that are no longer needed.
+
+        ``busy``: services with a worker on this node. They may be about to start here, so their checks must wait.
+        """
+        needed = [job for job in jobs if job.sid not in busy]
+        request_ids = {job.request_id for job in needed}
+        self.answers = {request_id: code for request_id, code in self.answers.items() if request_id in request_ids}
+        self._answered_s = {request_id: self._answered_s[request_id] for request_id in self.answers}
+        self._reasons = {id_: reason for id_, reason in self._reasons.items() if id_ in self.answers}
+        fresh = {request_id for request_id, at_s in self._answered_s.items() if now_s - at_s < self.monitor_s}
+        due = [job for job in needed if job.request_id not in fresh]
+        due.sort(key=lambda job: self._answered_s.get(job.request_id, -inf))  # or repeats would starve first checks
+        light, others = duties.split_light(due)
+        light_count = LIGHT_SEARCHES_PER_WORKER * duties.settings.max_light_workers
+        return *light[:light_count], *others[: duties.settings.max_workers]
+
+    def record(self, outcomes: Sequence[Outcome], now_s: float) -> None:
+        """Record the outcomes of checks. Those of requests that no longer exist are forgotten at the next selection."""
+        for outcome in outcomes:
+            self.answers[outcome.request_id] = outcome.code
+            self._answered_s[outcome.request_id] = now_s
+            if outcome.problem:  # the first one is kept, because a text with a time in it would cause a write per check
+                self._reasons.setdefault(outcome.request_id, outcome.problem.reason)
+            else:
+                self._reasons.pop(outcome.request_id, None)
+
+    def make_report(self) -> dict[str, str]:
+        """Return the node's presence document."""
+        return self.answers | {reason_entry(request_id): reason for request_id, reason in self._reasons.items()}
+
+
+_STATE_BY_OUTCOME = {"": "found", "success": "stopped", "stuck": "stuck"}
+
+
+class Copy(StateMachine):
+    """One service in the copy table, from the end of a search until it is back in the first state."""
+
+    table = protocol.COPY
+
+    def __init__(self, sid: str, copies: SecondCopies, duties: NodeDuties) -> None:
+        super().__init__(copies.tables)
+        self.sid: str = sid
+        self.copies: SecondCopies = copies
+        self.duties: NodeDuties = duties
+        self.is_fresh: bool = False
+        self.outcome: Outcome = Outcome("", sid, "")
+        """It has no code unless a search or a stop has just ended."""
+        self.members: tuple[str, ...] = ()
+        """The members of a group that were last found."""
+
+    def announce(self, row: Row, true_facts: tuple[str, ...]) -> RowsDecided | None:
+        return RowsDecided((RowDecision(row.id, self.sid, true_facts),)) if row.target != row.state else None
+
+    evaluators: ClassVar[Evaluators[Copy]] = {
+        protocol.COPY_RUNS: lambda copy: copy.outcome.code == "running",
+        protocol.DOCUMENTS_FRESH: lambda copy: copy.is_fresh,
+        protocol.MANAGED: lambda copy: copy.duties.is_managed(copy.sid),
+        protocol.BELONGS_HERE: lambda copy: copy.duties.belongs_here(copy.sid),
+        protocol.HAS_WORKER: lambda copy: copy.sid in copy.copies.workers.running,
+        protocol.COPY_STOPPED: lambda copy: copy.outcome.code == "success",
+        protocol.COPY_STUCK: lambda copy: copy.outcome.code == "stuck",
+    }
+
+    @performs(protocol.BLOCK_WORKERS)
+    def _block_workers(self) -> None:
+        self.copies.workers.blocked.add(self.sid)
+
+    @performs(protocol.ALLOW_WORKERS)
+    def _allow_workers(self) -> None:
+        self.copies.workers.blocked.discard(self.sid)
+
+    @performs(protocol.REPORT_COPY)
+    def _report(self) -> RequestGenerator[None]:
+        yield from self.copies.report(self.outcome, _STATE_BY_OUTCOME[self.outcome.code], self.members)
+
+    @performs(protocol.STOP_COPY)
+    def _stop(self) -> RequestGenerator[None]:
+        self.copies.pending.add(self.sid)
+        yield from ask(StopCopy(self.duties.make_copy_job(self.sid), self.duties.own_services))
+
+
+class SecondCopies:
+    """The searches and stops of one LRM, and its reports for operators."""
+
+    def __init__(self, tables: Mapping[str, Table] | None, workers: RunningJobs, search_s: float) -> None:
+        self.tables = tables
+        self.workers: RunningJobs = workers
+        self._search_s = search_s
+        self.reports: dict[str, CopyReport] = {}
+        """By service, including those of earlier process runs."""
+        self.pending: set[str] = set()
+        """Services whose search or stop has no outcome yet."""
+        self._found: dict[str, Copy] = {}
+        """The services that are not in the first state of the table."""
+        self._searched_s: dict[str, float] = {}
+
+    def run_round(self, duties: NodeDuties, now_s: float, *, is_fresh: bool) -> RequestGenerator[None]:
+        """Begin the searches that are due, and take one step with each service that was found."""
+        searches = self._select_searches(duties, now_s) if is_fresh else ()
+        ended: dict[str, Outcome] = {}
+        if searches or self.pending:
+            outcomes = yield from ask(FindCopies(searches, duties.own_services if searches else ()))
+            ended = {outcome.sid: outcome for outcome in outcomes}
+            self.pending = (self.pending | {job.sid for job in searches}) - ended.keys()
+        for sid in sorted({*self._found, *ended}):
+            copy = self._found[sid] = self._found.get(sid) or Copy(sid, self, duties)
+            copy.outcome, copy.duties, copy.is_fresh = ended.get(sid, Outcome("", sid, "")), duties, is_fresh
+            copy.members = copy.outcome.copied_members or copy.members
+            yield from copy.step()
+            if copy.state == copy.table.initial:
+                del self._found[sid]
+        for sid in sorted(self.reports.keys() - self._found.keys()):
+            if sid not in duties.resources:
+                del self.reports[sid]
+            elif duties.belongs_here(sid) or (sid in ended and ended[sid].code == "absent"):
+                yield from self.report(Outcome("", sid, ""), "gone")
+
+    def _select_searches(self, duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
+        """Return the searches that are due, and record that they begin now."""
+        # A service that has just left this node, or is managed again, is due at once.
+        self._searched_s = {sid: self._searched_s.get(sid, -inf) for sid in duties.foreign_services}
+        busy = {*self.pending, *self._found, *self.workers.running}
+        before_s = now_s - self._search_s
+        due = [sid for sid, at_s in self._searched_s.items() if at_s <= before_s and sid not in busy]
+        self._searched_s.update(dict.fromkeys(due, now_s))
+        return tuple(map(duties.make_copy_job, due))
+
+    def report(self, outcome: Outcome, state: str, found: Sequence[str] = ()) -> RequestGenerator[None]:
+        """Report each change once. Further attempts to stop the same copy are no change."""
+        last = self.reports.get(outcome.sid, CopyReport("gone", 0.0, 0))
+        is_new = state == "found"
+        if state != last.state and is_new != last.may_run:
+            reason = outcome.problem.reason if outcome.problem else ""
+            at_s = yield from ask(WallClock())
+            count = last.count + 1 if is_new else last.count
+            members = [*found] if is_new else last.members
+            self.reports[outcome.sid] = CopyReport(state, round(at_s, 1), count, reason, members)
+            about = {"sid": outcome.sid, "to": state}
+            if reason:
+                about["problem"] = reason
+            yield from ask(EmitEvent("second_copy", about))

@@ -1,0 +1,212 @@
+"""The shutdown of a node: when and in which order its LRM stops services, and how long its CRM stays for others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from math import inf
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
+from hacore.core.protocol.requests import Job, Purpose, Snapshot
+
+MAX_GUARD_ATTEMPTS = 3
+"""For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""
+PEER_DELAY_S = 3.0
+"""How much later the shutdown of another node may begin, if all are switched off at once."""
+
+
+class LrmShutdown:
+    """The progress of an LRM's shutdown: whether services can still move away, and its attempts to be guarded."""
+
+    def __init__(self, node: str, timing: Timing) -> None:
+        self._node, self._timing = node, timing
+        self.has_drain_failed = False
+        """Whether the services can no longer move away."""
+        self.is_stop_overdue = False
+        """Whether a stop has kept stopped services waiting. The node may never leave, so they must move away."""
+        self._delayed_since_s = inf
+        """Since when a stopped service waits for another stop, without a drain in progress."""
+        self._patience_s = timing.lock_ttl_s
+        """For how long it waits. The time doubles, because a drain that finds no node may be repeated for ever."""
+        self._moved_s = inf
+        """When a move was last in progress, or else when the shutdown began."""
+        self._requested_s = inf
+        self._guard_attempts = 0
+        """How many rounds have ended without a watchdog since the shutdown was requested."""
+        self._report_attempts = 0
+        """How many of them have ended after the last stop."""
+
+    @property
+    def has_guard_attempts_left(self) -> bool:
+        return self._guard_attempts < MAX_GUARD_ATTEMPTS
+
+    @property
+    def has_report_attempts_left(self) -> bool:
+        return self._report_attempts < MAX_GUARD_ATTEMPTS
+
+    def count_unguarded_round(self, *, has_stops_left: bool) -> None:
+        self._guard_attempts += 1
+        if not has_stops_left:
+            self._report_attempts += 1
+
+    def end_guard_attempts(self) -> None:
+        self._guard_attempts = MAX_GUARD_ATTEMPTS
+
+    def awaits_arrival(self, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the shutdown should not begin yet, because a live move brings a service here.
+
+        The master recovers that service only if this LRM has taken it over, which it does not during a shutdown.
+        """
+        self._requested_s = min(self._requested_s, now_s)
+        is_arriving = any(it.arrived or (it.state, it.target) == ("migrate", self._node) for _, it in duties.records)
+        return is_arriving and now_s - self._requested_s < self._timing.lock_ttl_s
+
+    def observe_stops(self, now_s: float, *, is_delaying: bool) -> None:
+        """Begin a drain if a stop has been delaying other services for at least as long as a failover would take."""
+        is_draining = self.is_stop_overdue and not self.has_drain_failed
+        is_due = is_delaying and not is_draining
+        self._delayed_since_s = min(self._delayed_since_s, now_s) if is_due else inf
+        if now_s - self._delayed_since_s >= self._patience_s:
+            self.is_stop_overdue, self.has_drain_failed = True, False
+            self._moved_s = self._delayed_since_s = inf
+            self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
+
+    def observe_drain(self, snapshot: Snapshot, duties: NodeDuties, running: Mapping[str, Job], now_s: float) -> None:
+        """Give up the moves if they have stalled or have no target, according to the last documents, however old."""
+        failed = {sid for sid, record in duties.local_records if record.failed_target}  # retries are no progress
+        moves = (job for job in running.values() if job.state in {"migrate", "relocate"})
+        is_moving = any(not job.tries and job.sid not in failed for job in moves)
+        self._moved_s = now_s if is_moving else min(self._moved_s, now_s)
+        has_target = any(
+            state == "online" and not has_departed(snapshot, node) and lrm_of(snapshot, node).mode != "shutdown"
+            for node, state in status_summary_of(snapshot).nodes.items()
+            if node != self._node
+        )
+        is_stalled = now_s - self._moved_s > self._timing.lock_ttl_s + self._timing.isolation_s
+        if is_stalled or not (has_target or is_moving):
+            self.has_drain_failed = True
+
+    def observe_deadline(self, remaining_s: float) -> None:
+        """Give up the moves if the watchdog's deadline is so near that the services may soon be killed."""
+        if remaining_s < (self._timing.watchdog_s + self._timing.kill_s) / 2:
+            self.has_drain_failed = True
+
+
+class ShutdownStops:
+    """The stops of a node's services for its shutdown. ``running`` are the services that have a worker."""
+
+    def __init__(self) -> None:
+        self.next_job: Job | None = None
+        """Stops one more service."""
+        self.stopped: set[str] = set()
+        self.attempted: set[str] = set()
+        self.failed: set[str] = set()
+        """Services for which a stop has failed."""
+        self._arriving: set[str] = set()
+        """Services that were seen moving here during the shutdown."""
+
+    def select(self, duties: NodeDuties, running: Collection[str], can_begin: Callable[[Job], bool]) -> None:
+        """Select the next stop: in the reverse of the start order, and failed stops last."""
+        self._forget_early_stops(duties, running)
+        untried = self.find_untried(duties, running)
+        stops = [
+            job
+            for job in duties.shutdown_jobs
+            if job.sid not in self.stopped and can_begin(job) and untried.isdisjoint(duties.dependents.get(job.sid, ()))
+        ]
+        self.next_job = min(stops, key=lambda job: job.sid in self.attempted, default=None)
+
+    def _forget_early_stops(self, duties: NodeDuties, running: Collection[str]) -> None:
+        """Have a service stopped again after its arrival by a live move, because the first stop may have missed it."""
+        arrived = {sid for sid, _ in duties.local_records if sid in self._arriving and sid not in running}
+        self._arriving |= {sid for sid in duties.possibly_running if duties.status.services[sid].node != duties.node}
+        self._arriving -= arrived
+        self.stopped -= arrived
+        self.attempted -= arrived
+
+    def record_start(self, job: Job) -> None:
+        """Record that a worker begins, after which its service may run again."""
+        self.stopped.discard(job.sid)
+        if job.purpose is Purpose.SHUTDOWN:
+            self.attempted.add(job.sid)
+
+    def postpone(self, sid: str) -> None:
+        """Record that a stop must wait. So do the stops after it in the order, but not the moves of other services."""
+        self.attempted.discard(sid)
+        self.failed.add(sid)
+
+    def find_untried(self, duties: NodeDuties, running: Collection[str]) -> set[str]:
+        """Return the services for which no attempt to stop them has ended."""
+        return {job.sid for job in duties.shutdown_jobs if job.sid not in self.attempted or job.sid in running}
+
+    def is_delaying(self, duties: NodeDuties, excused: Collection[str]) -> bool:
+        """Whether each stop has begun, and one that is slow or has failed keeps a service from starting elsewhere.
+
+        That is a stopped service, or the failed one itself if its node may be fenced for it.
+        ``excused``: the services whose stop is in progress, and counts only once it has failed.
+        """
+        is_trying = bool(self.find_untried(duties, excused) - self.failed)
+        fencing = {sid for sid in self.failed if duties.resource_or_default(sid).fence_if_stuck}
+        is_waiting = not (self.stopped | fencing).isdisjoint(duties.possibly_running)
+        return is_waiting and not (is_trying or self.are_done(duties))
+
+    def is_next_untried(self) -> bool:
+        """Whether a stop is selected, and is the first attempt for its service."""
+        return self.next_job is not None and self.next_job.sid not in self.attempted
+
+    def has_stopped_all(self, duties: NodeDuties) -> bool:
+        """Whether every service of this node was stopped."""
+        return self.stopped.issuperset(duties.possibly_running)
+
+    def are_done(self, duties: NodeDuties) -> bool:
+        """Whether every service was stopped that this LRM can stop."""
+        return all(job.sid in self.stopped for job in duties.shutdown_jobs)
+
+
+class Departure:
+    """Determines whether other nodes may still need a node whose LRM has exited for a shutdown."""
+
+    def __init__(self, node: str, timing: Timing) -> None:
+        self._node, self._timing = node, timing
+        self.is_pending = self.is_silent = False
+        """Whether the CRM must stay; and whether without heartbeats, which would delay the recovery of its services."""
+        self._began_s, self._needed_until_s, self._asked_s = inf, -inf, -inf
+
+    def record_lease_request(self, node: str, now_s: float) -> None:
+        if node != self._node:
+            self._asked_s = now_s
+
+    def observe(self, snapshot: Snapshot | None, online: Collection[str], now_s: float) -> None:
+        """Process a read; ``snapshot`` is None if it has failed."""
+        timing = self._timing
+        if self._began_s == inf:
+            self._began_s, self._needed_until_s = now_s, now_s + PEER_DELAY_S
+        others = [node for node in online if node != self._node]
+        elapsed_s = now_s - self._began_s
+        self.is_silent = False
+        if snapshot is not None:
+            is_announced = has_departed(snapshot, self._node)
+            is_announcing = not is_announced and elapsed_s < timing.watchdog_s
+            is_needed = is_announcing or any(self._is_needed_by(snapshot, node, elapsed_s) for node in others)
+            self._needed_until_s = now_s + timing.offline_s if is_needed else -inf
+            self.is_silent = is_announced and not all(_is_leaving(snapshot, node) for node in others)
+        is_asked = now_s - self._asked_s < timing.watchdog_s
+        self.is_pending = elapsed_s < timing.reboot_s and (is_asked or now_s < self._needed_until_s)
+
+    def _is_needed_by(self, snapshot: Snapshot, node: str, elapsed_s: float) -> bool:
+        """Whether the other node holds its lock, and is leaving too, or may still list this node as a peer."""
+        if snapshot[PAIR_KEY].value and elapsed_s < PEER_DELAY_S:
+            return True  # its takeover daemon must read the departure, or it would switch this node off during a reboot
+        # The wait for a new list of peers is limited, because the other LRM may be unable to write one.
+        lock = Lock.from_document(snapshot[agent_lock_key(node)])
+        wait_s = self._timing.lock_ttl_s if self._node in lock.peers else PEER_DELAY_S
+        return lock.owner == node and (elapsed_s < wait_s or _is_leaving(snapshot, node))
+
+
+def _is_leaving(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node's LRM is about to exit: it freezes, stops or moves its services for that."""
+    mode = lrm_of(snapshot, node).mode
+    is_draining = mode == "maintenance" and node not in status_summary_of(snapshot).maintenance
+    return is_draining or mode in {"restart", "shutdown"}

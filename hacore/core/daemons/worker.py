@@ -1,0 +1,205 @@
+"""A worker, which executes one job: the code for the facts and actions of its table."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import ClassVar
+
+from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.protocol.requests import (
+    AbortOperation,
+    CanMigrate,
+    EmitEvent,
+    Job,
+    Migrate,
+    Observation,
+    Outcome,
+    Probe,
+    RemoveLock,
+    RequestGenerator,
+    RestartMembers,
+    Start,
+    Stop,
+    ask,
+)
+from hacore.core.protocol.table import Action, Fact, Table
+from hacore.core.protocol.tables import worker_table as protocol
+
+_END_EVENTS = {
+    ("starting", "success"): "service_started",
+    ("stopping", "success"): "service_stopped",
+    ("stopping", "down"): "service_stopped",
+    ("stopping", "stuck"): "stop_failed",
+    ("moving", "success"): "move_finished",
+    ("moving", "stuck"): "move_failed",
+    ("begin", "stuck"): "move_failed",
+    ("sending", "success"): "move_finished",
+    ("sending", "failed"): "move_failed",
+    ("begin", "down"): "service_exited",
+    ("begin", "failed"): "service_crash_looping",
+    ("cleaning", "down"): "service_exited",
+    ("cleaning", "failed"): "service_crash_looping",
+    ("cleaning", "success"): "service_stopped",
+    ("undoing", "unknown"): "start_failed",
+    ("begin", "wrong_node"): "wrong_node",
+}
+"""The event that reports the end of a worker, by its last state and its outcome."""
+
+
+def undetermined_outcome(job: Job) -> Outcome:
+    """Return the outcome of a job that ended early because it could not be determined whether the service runs."""
+    return Outcome(job.request_id, job.sid, "unknown")
+
+
+class Worker(StateMachine):
+    """Executes one job on one node; see :meth:`work`."""
+
+    table = protocol.WORKER
+
+    def __init__(self, node: str, job: Job, tables: Mapping[str, Table] | None = None) -> None:
+        super().__init__(tables)
+        self.node, self.job = node, job
+        self.observation = Observation("stopped")
+        self.failed_member = ""
+        self.failed_optional: tuple[str, ...] = ()
+        self.is_updated = self.is_resumed = self.is_core_intact = False
+        self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
+
+    def work(self) -> RequestGenerator[Outcome]:
+        """Execute the job and return its outcome."""
+        last_state = self.state
+        while not self.is_finished:
+            last_state = self.state
+            yield from self.step()
+        yield from self._report_end(last_state)
+        job = self.job
+        busy = None if self.unlocked else self.observation.busy
+        is_absent = job.state == "new" and self.observation.state == "stopped"
+        if (job.state, self.state) == ("migrate", "stuck"):
+            is_absent = self.observation.state != "running"
+        return Outcome(
+            job.request_id,
+            job.sid,
+            self.state,
+            self.started,
+            failed_member=self.failed_member,
+            busy=busy,
+            is_absent=is_absent,
+            failed_optional=self.failed_optional,
+            is_updated=self.is_updated,
+            is_resumed=self.is_resumed,
+            is_core_intact=self.is_core_intact,
+        )
+
+    def _report_end(self, last_state: str) -> RequestGenerator[None]:
+        sid, tries = self.job.sid, self.job.tries
+        is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
+        if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
+            yield from ask(EmitEvent("start_failed", {"sid": sid}))
+            if self.state == "retry":
+                yield from ask(EmitEvent("start_retried", {"sid": sid, "tries": tries + 1}))
+            else:
+                yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
+        elif self.state == "down" and is_expected.get(last_state):
+            return
+        elif self.state == "down" and self.is_core_intact:
+            yield from ask(EmitEvent("service_stopped", {"sid": sid}))
+        elif (last_state, self.state) in _END_EVENTS:
+            kind = _END_EVENTS[last_state, self.state]
+            about = {"sid": sid}
+            if kind in {"move_finished", "move_failed"}:
+                about |= {"how": self._move_command, "target": self.job.target}
+            yield from ask(EmitEvent(kind, about))
+
+    @property
+    def _move_command(self) -> str:
+        return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
+
+    def _is_upgrading(self) -> bool:
+        return self.observation.busy is not None and self.observation.busy.is_upgrade
+
+    def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        self.observation = yield from ask(Probe(self.job.sid, self.job.config))
+        self.is_updated = self.is_updated or self.observation.is_updated
+        self.is_core_intact = self.state == "begin" and self.observation.is_core_intact
+
+    evaluators: ClassVar[Evaluators[Worker]] = {
+        protocol.IN_ERROR: lambda worker: worker.job.state == "error",
+        protocol.WANT_RUNNING: lambda worker: worker.job.state == "started",
+        protocol.WANT_STOPPED: lambda worker: worker.job.state in {"request_stop", "stopped"},
+        protocol.WANT_MOVED: lambda worker: worker.job.state == "migrate",
+        protocol.WANT_BALANCED: lambda worker: worker.job.state == "request_start_balance",
+        protocol.WANT_MONITORED: lambda worker: worker.job.state == "watch",
+        protocol.WANT_GUARDED: lambda worker: worker.job.state == "new",
+        protocol.ASSIGNED_HERE: lambda worker: worker.job.here,
+        protocol.AT_TARGET: lambda worker: worker.job.target == worker.node,
+        protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
+        protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
+        protocol.RESTART_DUE: lambda worker: worker.job.restart,
+        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker.is_core_intact,
+        protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
+        protocol.BROKEN: lambda worker: worker.observation.state == "broken",
+        protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
+        protocol.BUSY: lambda worker: worker.observation.busy is not None,
+        protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
+        protocol.URGENT: lambda worker: worker.job.is_urgent and not worker._is_upgrading(),
+        protocol.RECOVERED: lambda worker: worker.job.is_recovered,
+        protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
+        protocol.PINNED: lambda worker: worker.job.target != "" and worker.observation.is_pinned,
+        protocol.STOP_DONE: lambda worker: worker.stopped,
+        protocol.MOVE_DONE: lambda worker: worker.moved_away,
+    }
+
+    @performs(protocol.START_SERVICE)
+    def _start(self) -> RequestGenerator[None]:
+        yield from ask(EmitEvent("service_starting", {"sid": self.job.sid}))
+        yield from ask(Start(self.job.sid, self.job.config))
+        self.started = True
+
+    @performs(protocol.STOP_SERVICE)
+    def _stop(self) -> RequestGenerator[None]:
+        if self.state == "stopping":
+            timeout = {} if self.job.timeout_s is None else {"timeout": self.job.timeout_s}
+            yield from ask(EmitEvent("service_stopping", {"sid": self.job.sid, **timeout}))
+        else:
+            yield from self._report_failed_member()
+        self.stopped = yield from ask(Stop(self.job.sid, self.job.config, self.job.timeout_s))
+
+    @performs(protocol.RESTART_MEMBERS)
+    def _restart_members(self) -> RequestGenerator[None]:
+        yield from self._report_failed_member()
+        self.failed_optional, self.is_resumed = self.observation.failed_optional, self.observation.is_released
+        for member in self.failed_optional:
+            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
+        first = self.failed_member or self.observation.next_member
+        yield from ask(RestartMembers(self.job.sid, self.job.config, first))
+
+    def _report_failed_member(self) -> RequestGenerator[None]:
+        if self.observation.failed_member and not self.failed_member:
+            self.failed_member = self.observation.failed_member
+            if self.started or not self.job.follows_upgrade:
+                yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
+
+    @performs(protocol.ABORT_OPERATION)
+    def _abort_operation(self) -> RequestGenerator[None]:
+        yield from self._unlock(AbortOperation(self.job.sid, self.job.config), "operation_aborted")
+
+    @performs(protocol.REMOVE_LOCK)
+    def _remove_lock(self) -> RequestGenerator[None]:
+        yield from self._unlock(RemoveLock(self.job.sid, self.job.config), "service_unlocked")
+
+    def _unlock(self, request: AbortOperation | RemoveLock, event: str) -> RequestGenerator[None]:
+        self.unlocked = yield from ask(request)
+        if self.unlocked and self.observation.busy:
+            yield from ask(EmitEvent(event, {"sid": self.job.sid, "lock": self.observation.busy.operation}))
+
+    @performs(protocol.MOVE_SERVICE, protocol.SEND_DATA)
+    def _move_service(self, action: Action) -> RequestGenerator[None]:
+        sid, target = self.job.sid, self.job.target
+        is_stopped = self.observation.state == "stopped"
+        is_migration = action == protocol.MOVE_SERVICE and self.job.state == "migrate"
+        self.is_live = is_migration
+        if is_migration and not is_stopped:
+            self.is_live = yield from ask(CanMigrate(sid))
+        yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
+        self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

@@ -1,0 +1,421 @@
+"""What the nodes report about themselves and their services, and how to read it.
+
+Each report is one document per node, declared as a :class:`NodeReport`. The LRM writes the reports on presence, copies,
+checks, hangs and defects with its heartbeat, because it acts on them itself.
+:mod:`hacore.node.reports.collectors` publishes the others. Two more documents are read here:
+
+    replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.core.protocol.tables.replica_table`
+    lrm/NODE               among other things, why a service does not run or cannot be monitored
+
+Replicated data is something that a service uses exclusively, with a replica on each of two nodes. Its record is named
+after the data, so it survives when the service is removed or regrouped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar, get_origin
+
+import msgspec
+
+from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
+from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
+    STATUS,
+    Capacity,
+    CheckReport,
+    CopyReport,
+    DynamicStats,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    StaticStats,
+    Status,
+    Usage,
+    dump,
+    dynamic_stats_of,
+    lrm_of,
+    members_of,
+    parse,
+    parse_memory,
+    reason_entry,
+    settings_of,
+    static_stats_of,
+)
+from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.requests import JSON, Health, Snapshot
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class NodeReport(Generic[T]):
+    """A kind of document of which each node writes its own: the prefix of its key, and the type of its content."""
+
+    prefix: str
+    content: Any
+
+    @property
+    def has_entries(self) -> bool:
+        """Whether the content is a mapping, whose entries are valid or invalid one by one."""
+        return get_origin(self.content) is dict
+
+    def key(self, node: str) -> str:
+        """Return the key of the node's document."""
+        return self.prefix + node
+
+    def read(self, snapshot: Snapshot, node: str) -> T:
+        """Return the node's report; without a document, an empty mapping or else None. Raises DocumentError."""
+        absent: Any = {} if self.has_entries else None
+        report: T = parse(snapshot[self.key(node)], self.content, self.key(node), absent)
+        return report
+
+    def make_writes(self, node: str, report: T, published: T) -> dict[str, JSON]:
+        """Return the write that publishes the node's report; none if it is published already."""
+        return {} if report == published else {self.key(node): dump(report)}
+
+
+class ServiceFinding(msgspec.Struct, frozen=True):
+    """The result of examining one service on its node."""
+
+    survivor: str
+    """Why a part of it may survive a kill unnoticed; "" if it is contained."""
+    was_running: bool
+
+
+class ContainmentReport(msgspec.Struct, frozen=True):
+    """The findings of one node."""
+
+    storage: list[str]
+    """The storage that it has had since it booted, and that is not known to be local."""
+    services: dict[str, ServiceFinding]
+
+
+SIGNIFICANT_SHARE = 0.05
+"""By which share of the node's size a usage must change until it is reported again."""
+
+
+class LoadReport(msgspec.Struct, omit_defaults=True):
+    """What a node has measured."""
+
+    size: Capacity
+    service_sizes: dict[str, Capacity] = {}
+    """Only of services whose drivers can read a size."""
+    usage: Usage | None = None
+    """Only with the scheduler ``dynamic``."""
+    service_usages: dict[str, Usage] = {}
+    """Of exactly those services that were active on the node while it measured."""
+
+    def __post_init__(self) -> None:
+        if not (self.size.maxcpu and self.size.maxmem):
+            raise ValueError("a node must have processors and memory")
+
+    def differs_from(self, old: LoadReport) -> bool:
+        """Whether the difference is worth a write to the store."""
+        usages, before = ({"": report.usage, **report.service_usages} for report in (self, old))
+        if (self.size, self.service_sizes, usages.keys()) != (old.size, old.service_sizes, before.keys()):
+            return True
+        return any(self._has_changed(before[name], usage) for name, usage in usages.items())
+
+    def _has_changed(self, old: Usage | None, new: Usage | None) -> bool:
+        if old is None or new is None:
+            return old is not new
+        shares = abs(new.cpu - old.cpu) / self.size.maxcpu, abs(new.mem - old.mem) / self.size.maxmem
+        return max(shares) >= SIGNIFICANT_SHARE
+
+
+Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
+
+
+class ReplicaReport(msgspec.Struct, frozen=True):
+    """One node's view of replicated data, read from its device."""
+
+    name: str
+    """One of the service's exclusive uses, such as ``drbd:r0``. It must not be secret."""
+    nodes: tuple[str, ...]
+    """The nodes that have a replica, from the device's configuration."""
+    is_primary: bool
+    link: Link
+    is_current: bool
+    """Whether the device regards this node's disk as up to date."""
+    is_peer_current: bool
+    """Whether the peer is connected, and its disk is up to date."""
+    is_suspended: bool = False
+    """Whether reads and writes wait."""
+    synced_percent: int | None = None
+    """The progress of a resynchronisation."""
+    risk: str = ""
+    """How the device's configuration can lose data, and how to fix that."""
+
+
+class Lack(msgspec.Struct, frozen=True):
+    """Something that a node was found to lack for the start of a service."""
+
+    reason: str
+    is_per_node: bool = False
+    """Whether operators put it on each node, like an image. A file, in contrast, may be on a disk that moves."""
+    has_earlier_parts: bool = False
+    """Whether other parts of its group start first, and so could provide it."""
+
+    def __str__(self) -> str:
+        return self.reason
+
+
+class DrillRequest(msgspec.Struct, frozen=True):
+    """Asks nodes for their inventory of services that stay together: see :mod:`hacore.node.reports.inspection`."""
+
+    services: list[str]
+    nodes: list[str]
+    public_key: str
+
+    @property
+    def id(self) -> str:
+        """The entry of the answers. Each request has a new key, so no old answer counts."""
+        return self.public_key[-16:]
+
+
+def drill_request_key(sid: str) -> str:
+    return f"drill/request/{sid}"
+
+
+class SealedInventory(msgspec.Struct, frozen=True):
+    """An answer that only the process can read that has made the request."""
+
+    public_key: str
+    content: bytes
+
+
+PRESENCE_REPORT: NodeReport[dict[str, str]] = NodeReport("presence/", dict[str, str])
+"""Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
+
+Only ``absent`` permits the start. The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
+"""
+COPIES_REPORT: NodeReport[dict[str, CopyReport]] = NodeReport("copies/", dict[str, CopyReport])
+"""The second copies of other nodes' services, by service. A search that fails shows no copy."""
+CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dict[str, CheckReport])
+"""The results of the node checks, by name."""
+DEFECTS_REPORT: NodeReport[dict[str, str]] = NodeReport("defects/", dict[str, str])
+"""Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
+HANGS_REPORT: NodeReport[dict[str, str]] = NodeReport("hangs/", dict[str, str])
+"""What hangs on the node now, by service or STATE_DISK. If a hang lasts, it becomes a defect."""
+DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
+"""Why the disk with the node's state may refuse writes; "" if it has room."""
+CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
+"""The findings for the forecast of resets. No decision depends on them."""
+SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
+"""Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
+AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
+"""Whether the node has a copy of the certificate authority."""
+PREREQUISITES_REPORT: NodeReport[dict[str, Lack | str]] = NodeReport("prerequisites/", dict[str, Lack | str])
+"""By service: what the node lacks for a start, or why the check has had no result."""
+LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
+"""The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
+REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
+    "replica/node/", dict[str, ReplicaReport | str]
+)
+"""For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
+DRILL_REPORT: NodeReport[dict[str, SealedInventory | str]] = NodeReport("drill/node/", dict[str, SealedInventory | str])
+"""By the id of each open :class:`DrillRequest`: the node's answer, or why it has none."""
+
+NODE_REPORTS: tuple[NodeReport[Any], ...] = (
+    PRESENCE_REPORT,
+    COPIES_REPORT,
+    CHECKS_REPORT,
+    DEFECTS_REPORT,
+    HANGS_REPORT,
+    DISK_REPORT,
+    CONTAINMENT_REPORT,
+    PREREQUISITES_REPORT,
+    SOFTDOG_REPORT,
+    AUTHORITY_REPORT,
+    LOAD_REPORT,
+    REPLICAS_REPORT,
+    DRILL_REPORT,
+)
+
+
+def reports_on_new_service(snapshot: Snapshot, status: Status, sid: str) -> dict[str, str]:
+    """Return for each other node in operation whether the service runs there, "" if it has not reported yet.
+
+    Empty if no report is needed, because the service is not new or has arrived by a live move. Raises DocumentError.
+    """
+    record = status.services.get(sid)
+    if record is None or record.state != "new" or record.arrived:
+        return {}
+    unfenced = (node for node, state in status.nodes.items() if state == "fence" and node != record.node)
+    return dict.fromkeys(unfenced, "") | collect_reports(snapshot, status, record.request_id, record.node)
+
+
+def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: str) -> dict[str, str]:
+    """Return the answer to a request of each node in operation but ``home``; "" if the node has not reported yet."""
+    others = (node for node, state in status.nodes.items() if state in {"online", "maintenance"} and node != home)
+    return {node: PRESENCE_REPORT.read(snapshot, node).get(request_id, "") for node in sorted(others)}
+
+
+def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
+    """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
+    reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
+
+
+def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
+    """Return the reports of the members, the newest last. Raises DocumentError."""
+    nodes = sorted(members_of(snapshot), key=lambda node: snapshot[LOAD_REPORT.key(node)].revision)
+    return {node: report for node in nodes if (report := LOAD_REPORT.read(snapshot, node))}
+
+
+def sizes_of(snapshot: Snapshot, resources: Mapping[str, Resource]) -> StaticStats:
+    """Return the sizes: a service's options, else ``stats/static``, else the reports. Raises DocumentError."""
+    reports, written = load_reports_of(snapshot), static_stats_of(snapshot)
+    services = {}
+    if settings_of(snapshot).scheduler != "basic":  # otherwise an update would limit clusters that overcommit
+        for node, report in reports.items():
+            for sid, size in report.service_sizes.items():
+                if sid in resources and (sid not in services or resources[sid].node == node):
+                    services[sid] = size
+    services |= written.services
+    for sid, resource in resources.items():
+        if resource.memory or resource.cpus:
+            size = services.get(sid) or Capacity()
+            memory = parse_memory(resource.memory) if resource.memory else size.maxmem
+            services[sid] = Capacity(resource.cpus or size.maxcpu, memory)
+    return StaticStats({node: report.size for node, report in reports.items()} | written.nodes, services)
+
+
+def usages_of(snapshot: Snapshot) -> DynamicStats:
+    """Return the usage: ``stats/dynamic``, else the reports. Raises DocumentError."""
+    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot)
+    nodes = {node: report.usage for node, report in reports.items() if report.usage}
+    services = {sid: usage for report in reports.values() for sid, usage in report.service_usages.items()}
+    return DynamicStats(nodes | written.nodes, services | written.services)
+
+
+def is_active(record: ServiceRecord) -> bool:
+    """Whether the usage of the record's node includes that of the service."""
+    return record.running or record.state in {"migrate", "relocate", "request_stop"}
+
+
+def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord], nodes: list[str]) -> bool:
+    """Whether one of the nodes was measured with other services than it has, or is about to have after a move."""
+    reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot).nodes
+    expected = {node: set[str]() for node in nodes if node in reports and node not in written}
+    for sid, record in records.items():
+        is_arriving = record.state in {"new", "started"} and record.released_by and not record.failed_cycles
+        if record.node in expected and (is_active(record) or is_arriving):
+            expected[record.node].add(sid)
+    return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())
+
+
+class ReplicaRecord(msgspec.Struct):
+    """The nodes that have all confirmed writes. Any other is outdated, so a misspelt name cannot defeat the record."""
+
+    current: Annotated[list[str], msgspec.Meta(min_length=1)]
+
+
+def record_key(name: str) -> str:
+    return f"replica/record/{name}"
+
+
+def read_current(snapshot: Snapshot, name: str) -> list[str] | None:
+    """Return the nodes with a current replica: none if the record is damaged; None, meaning all, without a record."""
+    document = snapshot[record_key(name)]
+    with suppress(msgspec.ValidationError):
+        return sorted(msgspec.convert(document.value, ReplicaRecord).current) if document.revision else None
+    return []
+
+
+def describe_outdated_replica(name: str, current: list[str] | None, node: str) -> str:
+    """Return why the node must not use the data; "" if it may."""
+    if current is None or node in current:
+        return ""
+    if not current:
+        return f"the record of {name} is damaged; run `{advise_acceptance(name)}` for the node with the newest data"
+    return f"{node} has no current replica of {name}, which is on {' and '.join(current)}"
+
+
+def advise_acceptance(name: str) -> str:
+    return f"hacore replica accept-loss {name} NODE"
+
+
+def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
+    """Return why another node needs the data; "" if none does.
+
+    An invalid status must not suspend a healthy service. Nor must a new service, which may run on any node.
+    """
+    with suppress(msgspec.ValidationError):
+        status = msgspec.convert(snapshot[STATUS].value, Status)
+        if status.disarm:
+            return ""
+        for sid, record in status.services.items():
+            is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
+            if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
+                return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
+    return ""
+
+
+class ServiceProblem(NamedTuple):
+    """The last failed operation on a service that should run."""
+
+    node: str
+    reason: str
+    next_attempt_at_s: float | None
+    """The time of day of the next start; None if the service was running and cannot be monitored."""
+    is_cleanup: bool = False
+    """Whether the service is broken and could not be stopped."""
+    has_start_failed: bool = True
+    """False if the service has failed while it ran, and no start has failed since."""
+
+
+def find_problem(
+    lrms: Mapping[str, LrmStatus], record: ServiceRecord, sid: str, timing: Timing
+) -> ServiceProblem | None:
+    """Return the last problem of a service that should run, None if there is none. ``lrms`` is by node."""
+    if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
+        return None
+    problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
+    if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
+        return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
+    has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
+    if record.running or not (problems and has_failed):
+        return None
+    node = max(problems, key=lambda name: problems[name].at_s)
+    tries = problems[node].tries if node == record.node else 0
+    pause_s = start_pause_s(timing, record.failed_cycles + tries)
+    has_start_failed = bool(tries or record.failed_nodes or record.failed_cycles)
+    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s, has_start_failed=has_start_failed)
+
+
+def describe_defects(snapshot: Snapshot, node: str) -> str:
+    """Return why the node cannot run services, as a clause about it; "" if it can. Raises DocumentError."""
+    return " and ".join(DEFECTS_REPORT.read(snapshot, node).values())
+
+
+def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:
+    """Return why the last operation on the service failed on this node; "" if none did. Raises DocumentError."""
+    problem = lrm_of(snapshot, node).problems.get(sid)
+    return problem.reason if problem else ""
+
+
+def summarize_health(parts: Mapping[str, Health]) -> Health | None:
+    """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
+    for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
+        for part, health in parts.items():
+            if health.state == state and (state == UNKNOWN or not health.is_detached):
+                return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
+    return None
+
+
+MAX_REASON_LENGTH = 300
+"""How many characters of a problem are published."""
+
+
+def shorten_reason(text: str) -> str:
+    """Return a text that fits into a line and that every store accepts, although it may quote a service's output."""
+    return "".join(character if character.isprintable() else " " for character in text[:MAX_REASON_LENGTH])
+
+
+def describe_doubtful_start(node: str, lack: Lack | str) -> str:
+    """Return a warning of a missing prerequisite. It is not certain, because the service's group may provide that."""
+    return f"the start on {node} may fail: {lack}"

@@ -1,0 +1,290 @@
+"""Hides what may be secret in documents and requests, before they are written to a trace or shown.
+
+The configuration of a service or a fence device may contain passwords under any name. No daemon examines it, so all
+of it is hidden; only the fields that are known to be public are not.
+
+Hidden values keep their types, and texts their number of lines. So a daemon that is replayed with them finds the same
+parts of the documents invalid.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import fields, replace
+from functools import cache, lru_cache
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
+
+from hacore.core.documents.checks import Check
+from hacore.core.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
+from hacore.core.documents.validation import type_of
+from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
+
+MASK = "***"
+"""Stands for a hidden text."""
+
+_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs", "health", "member_health"}
+_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
+_PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
+_PUBLIC_DEVICE_FIELDS = {"agent"}
+_PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
+_FREQUENT_PUBLIC_REQUESTS = {Clock, RowFired}
+_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
+"""Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
+
+_CREDENTIAL_NAMES = (
+    r"(pass|passwd|password|passphrase|pwd|secret|token|community|credentials?"
+    r"|(api|secret|private|shared|auth)[_-]?key)"
+)
+_SECRET_NAME = re.compile(rf"{_CREDENTIAL_NAMES}\Z", re.IGNORECASE)
+_URL_PASSWORD = re.compile(r"://[^/@\s]*:[^/@\s]+@")
+_SECRET_PREFIXES = (
+    rf"(?i:{_CREDENTIAL_NAMES})[\"']?(=|: *)",
+    rf"(?<!\S)--(?!no-)[\w-]*{_CREDENTIAL_NAMES} +(?!-)",
+    r"(?i:[?&](key|auth|sig|signature|jwt)=)",
+    r"(?i:authorization: *(\w+ +|(?!\w+ ))|cookie: *[\w-]+=)",
+    r"\bcurl\b.* (-[a-zA-Z]*u *|--user +)[^\s:]+:",
+    r"\b(mysql|mariadb).* -p",
+    r"\b(redis|valkey)-cli\b.* -a +",
+)
+"""What precedes a secret in a command line or a URL."""
+_INLINE_SECRET = re.compile(rf"({'|'.join(_SECRET_PREFIXES)})(?!\"?[$`])\S")
+"""A value that the shell substitutes, such as "$(cat FILE)", is no secret."""
+
+R = TypeVar("R", bound=Request[Any])
+
+
+def hide(value: JSON) -> JSON:
+    """Return the value without its texts and numbers; the names in it remain."""
+    if isinstance(value, dict):
+        return {name: hide(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [hide(item) for item in value]
+    if isinstance(value, str):
+        return "\n".join(MASK if line else "" for line in value.split("\n"))
+    return value if value is None or isinstance(value, bool) else type(value)()
+
+
+def hide_document(key: str, value: JSON) -> JSON:
+    """Return the value of the document ``key`` without its secrets."""
+    if _is_public(key):
+        return value
+    if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
+        return {sid: _hide_service(service) for sid, service in value.items()}
+    if key == RULES and isinstance(value, dict):
+        return {id_: _hide_check(rule) for id_, rule in value.items()}
+    if key == SETTINGS and isinstance(value, dict):
+        hidden = _hide_fields(value, _PUBLIC_SETTINGS)
+        return {**hidden, "fencing": _hide_fencing(value["fencing"])} if "fencing" in value else hidden
+    return hide(value)
+
+
+def hide_request(request: R) -> R:
+    """Return the request without the secrets in documents that it writes, in jobs, and in a field ``config``."""
+    if type(request) in _FREQUENT_PUBLIC_REQUESTS:
+        return request
+    if isinstance(request, Transact):
+        return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
+    values = {name: getattr(request, name) for name in _list_fields(type(request))}  # type: ignore[arg-type] # a type is hashable
+    hidden = {name: hide(item) if name == "config" else _hide_jobs(item) for name, item in values.items()}
+    return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var] # requests are dataclasses
+
+
+@cache
+def _list_fields(kind: type[Any]) -> tuple[str, ...]:
+    return tuple(field.name for field in fields(kind))
+
+
+def hide_job_fields(values: dict[str, Any]) -> dict[str, Any]:
+    """Return some or all fields of a job without secrets."""
+    hidden = {**values, "config": hide(values["config"])}
+    if "checks" in values:
+        hidden["checks"] = _hide_health_checks(values["checks"])
+    return hidden
+
+
+def _hide_jobs(value: object) -> object:
+    if isinstance(value, tuple) and value and isinstance(value[0], Job):
+        return tuple([_hide_jobs(item) for item in value])
+    if isinstance(value, Job):
+        return replace(value, **hide_job_fields({"config": value.config, "checks": value.checks}))
+    return value
+
+
+def _hide_health_checks(checks: Mapping[str, JSON]) -> dict[str, JSON]:
+    # Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents.
+    return {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
+
+
+EncodedValue: TypeAlias = "msgspec.Raw | dict[str, EncodedValue]"
+"""A JSON text, or an object of such values. Texts are immutable, and differ for 1, 1.0 and true."""
+
+_encode = msgspec.json.Encoder().encode
+
+
+def to_json_text(value: object) -> msgspec.Raw:
+    """Return a value as a JSON text."""
+    return msgspec.Raw(_encode(value))
+
+
+class DocumentHider:
+    """Encodes documents as JSON without their secrets. Unchanged documents and services are hidden only once."""
+
+    def __init__(self) -> None:
+        self._documents: dict[str, tuple[int, EncodedValue]] = {}
+        """The last revision of each document, and its hidden form."""
+        self._services: dict[str, dict[bytes, msgspec.Raw]] = {RESOURCES: {}, ADMITTED: {}}
+        """By document: the hidden text of each service, by its real text."""
+
+    def hide_snapshot(self, snapshot: Snapshot) -> EncodedValue:
+        """Return the snapshot without secrets."""
+        documents = {}
+        for key, document in snapshot.documents.items():
+            known = self._documents.get(key)
+            if known is None or known[0] != document.revision:
+                hidden = {"value": self.hide_value(key, document.value), "revision": to_json_text(document.revision)}
+                known = self._documents[key] = document.revision, hidden
+            documents[key] = known[1]
+        return {"documents": documents, "revision": to_json_text(snapshot.revision)}
+
+    def hide_value(self, key: str, value: JSON) -> EncodedValue:
+        """Return the result of :func:`hide_document`. Each member has its own text, so that changes are found fast."""
+        if not isinstance(value, dict):
+            return to_json_text(hide_document(key, value))
+        if key in self._services:
+            with suppress(UnicodeEncodeError):  # a secret need not be valid Unicode
+                return self._hide_services(key, value)
+        return {name: to_json_text(item) for name, item in hide_document(key, value).items()}
+
+    def _hide_services(self, key: str, services: dict[str, JSON]) -> EncodedValue:
+        known, current = self._services[key], {}
+        hidden: dict[str, EncodedValue] = {}
+        for sid, service in services.items():
+            text = _encode(service)
+            hidden[sid] = current[text] = known.get(text) or to_json_text(_hide_service(service))
+        self._services[key] = current
+        return hidden
+
+
+def _hide_fencing(nodes: JSON) -> JSON:
+    """Hide everything but the devices' agents; they are in lists of levels, by node."""
+
+    def hide_level(devices: JSON) -> JSON:
+        return _hide_items(devices, lambda device: _hide_fields(device, _PUBLIC_DEVICE_FIELDS))
+
+    if not isinstance(nodes, dict):
+        return hide(nodes)
+    return {node: _hide_items(levels, hide_level) for node, levels in nodes.items()}
+
+
+def _hide_service(service: JSON) -> JSON:
+    """Hide a service's configuration, and what its health checks run."""
+    hidden = _hide_fields(service, _PUBLIC_SERVICE_FIELDS)
+    if isinstance(service, dict) and "health" in service:
+        hidden["health"] = _hide_fields(service["health"], _PUBLIC_CHECK_FIELDS)
+    if isinstance(service, dict) and isinstance(checks := service.get("member_health"), dict):
+        hidden["member_health"] = _hide_health_checks(checks)
+    return hidden
+
+
+def _hide_check(rule: JSON) -> JSON:
+    """Hide what a rule's check runs. A valid URL is replaced by another, so that the rule stays valid."""
+    if not isinstance(rule, dict) or "check" not in rule:
+        return rule
+    hidden = _hide_fields(rule["check"], _PUBLIC_CHECK_FIELDS)
+    with suppress(InvalidInputError, AttributeError, KeyError, TypeError):
+        Check(http=rule["check"]["http"])
+        hidden["http"] = "http://hidden"
+    return {**rule, "check": hidden}
+
+
+def _hide_items(value: JSON, hide_item: Callable[[JSON], JSON]) -> JSON:
+    return [hide_item(item) for item in value] if isinstance(value, list) else hide(value)
+
+
+def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
+    if not isinstance(value, dict):
+        return hide(value)
+    return {name: item if name in public else hide(item) for name, item in value.items()}
+
+
+@lru_cache(maxsize=1024)
+def _is_public(key: str) -> bool:
+    """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
+    return key not in {RESOURCES, ADMITTED, SETTINGS, RULES} and (
+        type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS)
+    )
+
+
+# ---------------------------------------------------------------------------------------------- output for operators
+
+
+def is_secret(name: str, value: JSON) -> bool:
+    """Whether a value is a URL with a password, or has the name of a secret. A secret's file is no secret."""
+    is_text = isinstance(value, str | int | float)
+    return is_text and bool(_SECRET_NAME.search(name) or _URL_PASSWORD.search(str(value)))
+
+
+def mask_secrets(value: JSON) -> JSON:
+    """Return a configuration without environment variables and passwords, which operators need not see."""
+    if isinstance(value, list):
+        return [mask_secrets(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    masked = {name: MASK if is_secret(name, item) else mask_secrets(item) for name, item in value.items()}
+    if "environment" in value:
+        masked["environment"] = _mask_variables(value["environment"])
+    for name in masked.keys() & {"health", "check"}:
+        masked[name] = _mask_check(masked[name])
+    if isinstance(checks := masked.get("member_health"), dict):
+        masked["member_health"] = {member: _mask_check(check) for member, check in checks.items()}
+    return masked
+
+
+def has_inline_secret(text: str) -> bool:
+    """Whether a command line or a URL contains a password or a token in one of the usual forms."""
+    return bool(_URL_PASSWORD.search(text) or _INLINE_SECRET.search(text))
+
+
+def _mask_check(check: JSON) -> JSON:
+    """Hide the whole command or URL if it contains a secret, so that :func:`find_masks` finds the mask."""
+    if not isinstance(check, dict):
+        return check
+    return check | {kind: MASK for kind in ("command", "http") if has_inline_secret(str(check.get(kind, "")))}
+
+
+def _mask_variables(variables: JSON) -> JSON:
+    """Hide all values but the files of secrets. Malformed variables, such as ["A=value"], are hidden as a whole."""
+    if not isinstance(variables, dict):
+        return MASK
+    return {
+        name: source if isinstance(source, dict) and source.keys() == {"file"} else MASK
+        for name, source in variables.items()
+    }
+
+
+def find_masks(value: JSON, *place: str | int) -> Iterator[tuple[str | int, ...]]:
+    """Yield the keys and indexes that lead to each masked value."""
+    if value == MASK:
+        yield place
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            yield from find_masks(item, *place, key)
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from find_masks(item, *place, index)
+
+
+def refuse_masks(value: JSON, *place: str) -> None:
+    """Raise InvalidInputError if the value was copied from masked output: it would replace a secret by the mask."""
+    for found in find_masks(value, *place):
+        raise InvalidInputError(f"{' '.join(map(str, found))}: {MASK} stands for a hidden value; write the value")
+
+
+def mask_document(key: str, value: JSON) -> JSON:
+    """Return a document without environment variables and passwords."""
+    return value if _is_public(key) else mask_secrets(value)

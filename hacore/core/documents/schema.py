@@ -1,0 +1,816 @@
+"""The documents of the cluster as typed values. Each document, and what writes it:
+
+resources       operators; the master when a service changes its node or is stopped by command
+rules           operators
+settings        operators
+stats/static    operators or provisioning tools: the sizes of nodes and services
+stats/dynamic   monitoring tools: the measured usage of nodes and services
+stats/nodes/*   each node's LRM: see hacore.core.documents.node_reports
+members         operators
+commands        operators append commands, the master removes them
+update          `hacore update`, while it updates a node
+manager/*       the master
+lrm/<node>      that node's LRM
+presence/<node> that node's LRM, while services are new or about to be changed
+containment/*   each node's LRM: see hacore.core.documents.node_reports
+copies/<node>   that node's LRM, when it finds or stops a second copy
+checks/<node>   that node's LRM: see hacore.core.manager.node_checks
+defects/<node>  that node's daemons: see hacore.core.daemons.defects, also for hangs/*
+replica/*       see hacore.core.documents.node_reports, also for drill/*
+lock/*          see hacore.core.protocol.locks
+machine/*       see hacore.core.manager.node_lifecycle, also for refused/*
+timing/*        each node's main process: see hacore.core.manager.node_lifecycle
+peers/*         the CRMs: the key for their messages, and where each listens
+expiry/*        each node's CRM, for its own node
+heartbeat/*     each node's daemons, for their own node
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from math import inf
+from typing import Annotated, Any, NamedTuple, TypeVar, get_args
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
+
+# --------------------------------------------------------------------------------------- names of services and nodes
+
+_SID_PATTERN = re.compile(r"[a-z][a-z0-9]*:[A-Za-z0-9][A-Za-z0-9_.@-]{0,62}\Z")
+_NODE_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\Z")
+
+
+class InvalidNameError(InvalidInputError):
+    """A malformed name; the message shows what it should look like."""
+
+
+def check_sid(sid: str) -> str:
+    """Return the service id if it is well formed (``type:name``); raises InvalidNameError otherwise."""
+    if not _SID_PATTERN.match(sid):
+        raise InvalidNameError(
+            f"bad service id '{sid}': write type:name, such as proc:web "
+            "(letters, digits, '_', '.', '@', '-', at most 63)"
+        )
+    return sid
+
+
+def check_node(node: str) -> str:
+    """Return the node's name if it is well formed (a label of a host name, RFC 1123); raises InvalidNameError."""
+    if not _NODE_PATTERN.match(node):
+        raise InvalidNameError(f"bad node name '{node}': use lower-case letters, digits and inner '-', at most 63")
+    return node
+
+
+RESOURCES, SETTINGS, MEMBERS, COMMANDS, STATUS = "resources", "settings", "members", "commands", "manager/status"
+ADMITTED, UPDATE = "manager/admitted", "update"
+PEERS = "peers/"
+"""Begins the keys of the documents by which nodes reach each other: see hacore.node.runtime.lease_messages."""
+SECRET_KEY = f"{PEERS}key"
+"""The document with the key of their messages. Only the user of the daemons may read it."""
+PAIR_SIZE = 2
+PAIR_KEY = f"{PEERS}pair"
+"""This document exists in a cluster of only two machines: see hacore.core.protocol.tables.takeover_table."""
+RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
+
+RELEASE_MODES = frozenset({"restart", "disarm"})
+"""Modes by which an LRM requests release from guarding its services; each request has its own generation."""
+PROPOSAL_PREFIX = "proposal "
+"""The beginning of each ``Resource.proposal_id``."""
+
+
+NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
+"""The states of a record in which its service is known not to run."""
+STALE_LOCKS = frozenset(
+    {"backup", "mounted", "migrate", "clone", "rollback", "snapshot", "snapshot-delete", "suspending", "suspended"}
+)
+"""The locks that are removed after fencing. After any other operation, such as a restore, a guest may be incomplete."""
+UNREADABLE = "unreadable"
+"""The state of a record if it or the service's configuration is invalid: see hacore.core.documents.validation."""
+
+
+class DocumentError(InvalidInputError):
+    """A document is malformed; the message names the document and the field."""
+
+
+MEMORY_UNITS = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+MAX_FACTOR = 1e6
+"""A limit for numbers of processors and for ratios, so that products remain finite."""
+
+
+@lru_cache
+def parse_memory(text: str) -> int:
+    """Return the bytes of an amount such as ``512M`` or ``1.5GiB``. Raises InvalidInputError."""
+    if match := re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]+)?) ?([KMGT])(?:I?B)?|0", text.upper()):
+        return round(float(match[1]) * MEMORY_UNITS[match[2]]) if match[1] else 0
+    raise InvalidInputError(f"memory '{text}' is not a number with one of the units K, M, G and T, such as 48G")
+
+
+def format_memory(size_bytes: int) -> str:
+    """Return an amount of memory in its largest unit, rounded."""
+    unit = next((unit for unit in reversed(MEMORY_UNITS) if MEMORY_UNITS[unit] <= size_bytes), "K")
+    return f"{size_bytes / MEMORY_UNITS[unit]:.4g}{unit}" if size_bytes else "0"
+
+
+@dataclass(frozen=True, eq=False)
+class Setting:
+    """Declares a field as a setting. Options, file keys, the API's arguments, checks and reference follow from it."""
+
+    help: str
+    metavar: str = "N"
+    """Stands for the value in the help."""
+    choices: Mapping[str, str] = field(default_factory=dict)
+    """The allowed values, each with its meaning."""
+    minimum: float | None = None
+    maximum: float = inf
+    """Only together with ``minimum``. Infinity is never allowed."""
+
+    def check(self, name: str, value: Any) -> None:
+        """Raise ValueError if the value is outside the limits."""
+        if self.choices and value not in self.choices:
+            raise ValueError(f"{name} '{value}' is not one of {', '.join(self.choices)}")
+        if self.minimum is None or (self.minimum <= value <= self.maximum and value != inf):
+            return
+        if self.maximum == inf:
+            raise ValueError(f"{name} must be at least {self.minimum:g}")
+        raise ValueError(f"{name} must be between {self.minimum:g} and {self.maximum:.0f}")
+
+
+class SettingField(NamedTuple):
+    """A field that is declared as a setting."""
+
+    name: str
+    type: type
+    default: Any
+    setting: Setting
+
+
+def _find_settings(struct: type[msgspec.Struct]) -> dict[str, SettingField]:
+    found = {}
+    for info in msgspec.structs.fields(struct):
+        match get_args(info.type):
+            case (kind, Setting() as setting):
+                found[info.name] = SettingField(info.name, kind, info.default, setting)
+    return found
+
+
+def _list_limits(settings: Mapping[str, SettingField]) -> list[tuple[str, Setting]]:
+    return [
+        (name, setting) for name, _, _, setting in settings.values() if setting.choices or setting.minimum is not None
+    ]
+
+
+REQUESTED_STATES = {
+    "started": "runs; started on another node if its node fails",
+    "stopped": "does not run; assigned to another node if its node fails",
+    "disabled": "does not run, and stays assigned to its node; also resets the state error",
+    "ignored": "not managed: neither monitored, started, stopped nor recovered",
+}
+_ISOLATION_POLICIES = {
+    "reset": "its watchdog resets the node",
+    "kill": "the node kills the service and stays up, unless it finds that this is not enough",
+}
+
+
+class ServiceConfig(msgspec.Struct):
+    """The configuration of a service, as operators see it. The fields are the keys of ``hacore config --json``."""
+
+    node: str
+    state: Annotated[str, Setting("The requested state.", choices=REQUESTED_STATES)] = "started"
+    max_restart: Annotated[
+        int, Setting("Further attempts to start it on a node before the next node is tried.", minimum=0)
+    ] = 1
+    max_relocate: int = 1
+    """Accepted because stored documents may have it. It has no effect on a node: failed starts are never given up."""
+    failback: Annotated[bool, Setting("Move back when a preferred node is available again.")] = True
+    fence_if_stuck: Annotated[bool, Setting("Fence the node if the service cannot be stopped there.")] = False
+    if_isolated: Annotated[
+        str,
+        Setting(
+            "kill declares that its isolated node may kill it and stay up, instead of being reset; a wrong "
+            "declaration can lose data. default follows the cluster's setting if_isolated.",
+            choices={**_ISOLATION_POLICIES, "default": "as the cluster's setting"},
+        ),
+    ] = "default"
+    shared_storage: Annotated[
+        bool,
+        Setting(
+            "Whether it may write to storage that other nodes reach. If not, such storage neither delays its stop "
+            "nor vetoes --if-isolated kill."
+        ),
+    ] = True
+    comment: Annotated[str, Setting("A note, shown by `hacore config`.", "TEXT")] = ""
+    lock: str = ""
+    """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
+    moved."""
+    memory: Annotated[str, Setting("Memory that a node must have free for it, such as 48G; 0 for none.", "SIZE")] = ""
+    cpus: Annotated[
+        float, Setting("Processors that it uses at most, to rank nodes.", minimum=0, maximum=MAX_FACTOR)
+    ] = 0.0
+    priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
+    rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
+    crash_limit: Annotated[
+        int, Setting("Try another node at the Nth crash within crash_window_s; 0 for timing.crash_limit.", minimum=0)
+    ] = 0
+    config: dict[str, Any] = {}
+    """The settings of the service's type."""
+    health: dict[str, Any] = {}
+    """The settings of its health check: see hacore.core.documents.checks. Only hosts examine them, because traces hide
+    them. They are not in ``config``, because a node of version 0.1.0 would refuse to start the service."""
+    member_health: dict[str, Any] = {}
+    """The same for the parts of a group, by name."""
+    optional_members: list[str] = []
+    """The names of the group's members whose failure or stop leaves all other members running."""
+    stopped_members: list[str] = []
+    """The names of the members that must not run. Unless such a member is optional, neither do those after it."""
+
+
+SERVICE_SETTINGS = _find_settings(ServiceConfig)
+"""The settings that services of all types have, by name."""
+_SERVICE_LIMITS = _list_limits(SERVICE_SETTINGS)
+MEMBER_LISTS = ("optional_members", "stopped_members")
+"""The settings of groups that are lists of their members' names."""
+
+
+class Resource(ServiceConfig, omit_defaults=True):
+    """The entry of one service in the document ``resources``: its configuration, and the progress of changes."""
+
+    reset_if_fenced: bool = False
+    """Version 0.1.0's form of ``if_isolated = "reset"``. Each implies the other, so that both versions obey them."""
+    version: int = 0
+    """Increases with each change that takes effect when the service starts, and with each requested restart."""
+    restart_version: int = 0
+    """A running service that was started with an older version is restarted."""
+    member_restarts: dict[str, int] = {}
+    """By the name of a group's member: how many restarts of that member were requested."""
+    added_versions: dict[str, int] = {}
+    """By the id of a member that was added to an existing group: the first version that has the member."""
+    proposed_config: dict[str, Any] = {}
+    """Written only by `hacore set` of version 0.1.0: a configuration for which the other nodes must search."""
+    proposal_id: str = ""
+    """The request id of these reports; empty if no change is proposed."""
+    searched_version: int = 0
+    """The version for which the master need not search: by `hacore set --no-check`, or after these reports."""
+
+    def __post_init__(self) -> None:
+        for name, setting in _SERVICE_LIMITS:
+            setting.check(name, getattr(self, name))
+        if self.max_relocate < 0:
+            raise ValueError("max_relocate must be at least 0")
+        parse_memory(self.memory or "0")
+        if self.reset_if_fenced or self.if_isolated == "reset":
+            self.if_isolated, self.reset_if_fenced = "reset", True
+
+    def is_safe_to_kill(self, settings: Settings) -> bool:
+        """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""
+        policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
+        return policy == "kill"
+
+    @property
+    def is_partly_stopped(self) -> bool:
+        """Whether a required member must not run. For the services that start after it, the group is then down."""
+        return any(name not in self.optional_members for name in self.stopped_members)
+
+    def part_ids(self) -> list[str]:
+        """The members of a group, in start order. Only for display, because traces hide the configuration."""
+        members = self.config.get("members")
+        return [str(member) for member in members] if isinstance(members, list) else []
+
+
+class Admitted(msgspec.Struct, omit_defaults=True):
+    """The fields of a :class:`Resource` as the master has admitted them: see hacore.core.manager.admission."""
+
+    config: dict[str, Any]
+    revision: int
+    """That of the resources document. It distinguishes copies in traces, which hide configurations."""
+    version: int = 0
+    restart_version: int = 0
+    earlier_configs: list[dict[str, Any]] = []
+    """Configurations with other exclusive uses, with which the service may still run."""
+    proposed_config: dict[str, Any] = {}
+    """The configuration that the master is about to admit."""
+    proposal_id: str = ""
+
+
+class ServiceRecord(msgspec.Struct, omit_defaults=True):
+    """The master's request to the LRM of a service's node; the LRM publishes the outcome under ``request_id``."""
+
+    state: str
+    node: str
+    request_id: str
+    target: str = ""
+    timeout_s: float | None = None
+    running: bool = False
+    generation: int = 0
+    """In freeze: the LRM's request for release that this freeze acknowledges."""
+    failed_nodes: list[str] = []
+    """Nodes on which the start has failed in this cycle."""
+    failed_cycles: int = 0
+    """How many times the start has failed on every available node since the service last ran."""
+    failed_target: str = ""
+    """The node to which the last move has failed; kept during the next attempt."""
+    move_problem: str = ""
+    """Why that move has failed, for operators."""
+    was_stopped_for_move: bool = False
+    """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
+    cancellation: str = ""
+    """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
+    is_cold_move: bool = False
+    """In migrate: the service was stopped before."""
+    maintenance_node: str = ""
+    blocked_reported: bool = False
+    """It was reported why the service is not started: in recovery no node was found, in new it runs elsewhere."""
+    arrived: bool = False
+    """In new: a live move has brought the service to its node, so it runs on no other one."""
+    stop_tried: bool = False
+    """In error: the service was disabled, and could not be stopped."""
+    released_by: list[str] = []
+    """The nodes that have released the service since it last ran, or were fenced while they had it."""
+    recovered: bool = False
+    """See the worker's fact RECOVERED."""
+    followed: bool = False
+    """In new: the service was moved to its node without hacore."""
+
+    @property
+    def needs_power_off(self) -> bool:
+        """Whether the service may run unguarded, so that it is recovered when its lost node is verified to be off."""
+        return self.state == "freeze" or (self.state == "new" and self.followed)
+
+
+class Refusal(msgspec.Struct, omit_defaults=True):
+    """A command that the master could not carry out, and why."""
+
+    id: int
+    text: str
+    reason: str
+    queued_at_s: float | None = None
+    """See :class:`Command`."""
+
+
+class Disarm(msgspec.Struct):
+    """A disarm request: its mode (freeze or ignore) and its state in the disarm table."""
+
+    mode: str
+    state: str
+
+
+class NodeFailure(NamedTuple):
+    """A kind of failure of a node."""
+
+    node: str
+    sid: str = ""
+    """The service that could not be started or moved there, or a check; "" if the node was offline or fenced."""
+
+
+class Status(msgspec.Struct, omit_defaults=True):
+    """The manager status: everything that a new master needs to continue."""
+
+    master: str = ""
+    nodes: dict[str, str] = {}
+    services: dict[str, ServiceRecord] = {}
+    maintenance: list[str] = []
+    """Nodes for which maintenance is requested."""
+    disarm: Disarm | None = None
+    last_request_id: int = 0
+    imbalanced_rounds: int = 0
+    """For how many consecutive rounds the load has been imbalanced without a move."""
+    outdated_usage: int = 0
+    """The revision of the measured usage when a service was last moving. Rebalancing waits for newer figures."""
+    refusals: list[Refusal] = []
+    """The last few commands that were refused."""
+    failures: dict[str, dict[str, int]] = {}
+    """By node and service (see :class:`NodeFailure`): how often the node has failed recently."""
+    held_back: dict[str, str] = {}
+    """By service: why the master has not admitted the service, or its change."""
+    shutdown: bool = False
+    """Whether all services are stopped for a shutdown: see hacore.core.manager.commands."""
+    awaited_nodes: list[str] = []
+    """The nodes that have not returned since the last shutdown ended, and may still be booting."""
+    replicas: dict[str, list[str]] = {}
+    """By service: the names of its replicated data, for readers without drivers. See
+    hacore.core.documents.node_reports."""
+    required_runs: dict[str, dict[str, str]] = {}
+    """By required service that runs: its ``LrmStatus.start_ids`` on each node. See hacore.core.manager.dependencies."""
+    dependent_stops: dict[str, str] = {}
+    """By service that must stop before it may run again: the required service whose run has ended."""
+
+    def online_nodes(self) -> list[str]:
+        """The nodes on which services may be placed."""
+        return [node for node, state in self.nodes.items() if state == "online"]
+
+    def is_disarming(self) -> bool:
+        """Whether services are being frozen, or have been frozen, for a disarm."""
+        return self.disarm is not None and self.disarm.state in {"disarming", "disarmed"}
+
+    def is_handed_over(self) -> bool:
+        """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
+        return self.disarm is not None and self.disarm.mode == "ignore"
+
+    def node_failures(self) -> frozenset[NodeFailure]:
+        return frozenset(NodeFailure(node, sid) for node, counts in self.failures.items() for sid in counts)
+
+
+class LrmStatus(msgspec.Struct):
+    """The published status of an LRM."""
+
+    mode: str = ""
+    generation: int = 0
+    """How many times the LRM has requested release so far."""
+    results: dict[str, str] = {}
+    """Outcome by request id, for the request ids in the manager status."""
+    versions: dict[str, int] = {}
+    """By service of this node: the version of the configuration with which it was started, unless that is 0.
+    By :func:`member_key` with a name: the last of ``Resource.member_restarts`` for which the member was stopped."""
+    exits: dict[str, int] = {}
+    """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
+    problems: dict[str, Problem] = {}
+    """By service that does not run or cannot be monitored: the last operation that failed on this node."""
+    busy: dict[str, Busy] = {}
+    """By service: the lock of an operation outside hacore. It only delays moves, so safety does not depend on it."""
+    cleared: dict[str, list[str]] = {}
+    """By service: the starts, by request id, for which it was found running. See hacore.core.manager.start_order."""
+    holders: dict[str, str] = {}
+    """By request id: the other node to which the service was moved without hacore."""
+    not_running: list[str] = []
+    """The request ids of new or migrating services found not to run here, and of started ones stopped in a shutdown."""
+    health: dict[str, dict[str, Health]] = {}
+    """By request id: ``Outcome.health``, unless it is empty."""
+    is_stop_overdue: bool = False
+    """Whether a stop blocks the node's shutdown. It then gets no services, even while its mode is active for a thaw."""
+    start_ids: dict[str, str] = {}
+    """By service that others require: a text that changes with each of its starts here."""
+
+    def is_paused(self, sid: str) -> bool:
+        """Whether the service is locked by an operation outside hacore, and does not run."""
+        return sid in self.busy and self.busy[sid].is_paused
+
+
+class CopyReport(msgspec.Struct, omit_defaults=True):
+    """The last second copy of a service on a node, for operators. No decision depends on it."""
+
+    state: str
+    """``found``, ``stopped``, ``stuck``, or ``gone`` if it has ended otherwise, or belongs on the node now."""
+    at_s: float
+    """When it reached that state, by the node's time of day."""
+    count: int
+    """How many copies of the service were found on the node so far."""
+    problem: str = ""
+    members: list[str] = []
+    """Of a group: the members that were found."""
+
+    @property
+    def may_run(self) -> bool:
+        return self.state in {"found", "stuck"}
+
+
+class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The state of a node check on one node: see hacore.core.manager.node_checks."""
+
+    state: str
+    """``passing`` if the last run has passed, ``failing`` after ``retries`` failures in a row, ``unknown`` if the
+    check cannot be run, otherwise ``pending``."""
+    reason: str = ""
+    id: int = 0
+    """Identifies this failure among those of the node."""
+    passed_after: dict[str, int] = {}
+    """By other node: the id of its failure, if that was read before the last run began."""
+    failed_after: list[str] = []
+    """The nodes that had passed after this failure when the last run began."""
+    held: list[str] = []
+    """The services that do not run, and whose start waits for the check."""
+
+    def describe(self, name: str, node: str) -> str:
+        """Describe a check that does not pass."""
+        verb = {"failing": "fails", "unknown": "cannot be run"}.get(self.state, "has not passed")
+        return f"the check {name} {verb} on {node}" + (f": {self.reason}" if self.reason else " yet")
+
+
+class Secret(msgspec.Struct, forbid_unknown_fields=True):
+    """A secret value: the content of a file that exists on each node."""
+
+    file: str
+
+
+class FenceDevice(msgspec.Struct, forbid_unknown_fields=True):
+    """A device that can switch a node off: its fence agent and the agent's parameters."""
+
+    agent: str
+    """The name of a program of fence-agents, such as fence_ipmilan."""
+    parameters: dict[str, str | Secret] = {}
+
+    def __post_init__(self) -> None:
+        if not _AGENT_PATTERN.match(self.agent):
+            raise InvalidInputError(f"agent '{self.agent}' is not a fence agent: the name must begin with fence_")
+        for name, value in self.parameters.items():
+            if not _PARAMETER_PATTERN.match(name) or name == "action":
+                raise InvalidInputError(f"'{name}' cannot be set as a parameter of a fence agent")
+            if isinstance(value, str) and "\n" in value:
+                raise InvalidInputError(f"parameter {name} has more than one line")
+
+
+_AGENT_PATTERN = re.compile(r"fence_[a-z0-9_]+\Z")
+_PARAMETER_PATTERN = re.compile(r"[A-Za-z][A-Za-z0-9_-]*\Z")
+
+
+SHUTDOWN_POLICIES = {
+    "conditional": "frozen on reboot, recovered on other nodes on poweroff",
+    "freeze": "frozen until their node returns",
+    "failover": "recovered on other nodes",
+    "migrate": "moved to other nodes before the shutdown",
+}
+_SCHEDULERS = {
+    "basic": "by the number of services",
+    "static": "by the CPUs and memory configured for services",
+    "dynamic": "by measured usage, including services about to start",
+}
+_REBALANCE_METHODS = {
+    "bruteforce": "the move with the lowest resulting imbalance",
+    "topsis": "the move with the best mean and peak load",
+}
+
+
+class Settings(msgspec.Struct, omit_defaults=True):
+    """The settings of the whole cluster."""
+
+    shutdown_policy: Annotated[
+        str, Setting("What happens to the services of a node that is shut down.", choices=SHUTDOWN_POLICIES)
+    ] = "conditional"
+    if_isolated: Annotated[
+        str,
+        Setting(
+            "What happens if a node must give up a service; see also `hacore set --if-isolated`.",
+            choices=_ISOLATION_POLICIES,
+        ),
+    ] = "reset"
+    scheduler: Annotated[str, Setting("How the load of nodes is compared.", choices=_SCHEDULERS)] = "basic"
+    rebalance_on_start: Annotated[bool, Setting("Place a service on the best node when it is started.")] = False
+    rebalance: Annotated[bool, Setting("Move running services to even out the load; not with the scheduler basic.")] = (
+        False
+    )
+    rebalance_method: Annotated[str, Setting("Which move is chosen.", choices=_REBALANCE_METHODS)] = "bruteforce"
+    rebalance_threshold: Annotated[
+        float, Setting("The least imbalance (standard deviation / mean of the nodes' loads) for a move.", minimum=0)
+    ] = 0.3
+    rebalance_hold_rounds: Annotated[
+        int, Setting("How many rounds in a row the imbalance must have lasted.", minimum=0)
+    ] = 3
+    rebalance_margin: Annotated[float, Setting("By which fraction a move must reduce the imbalance.", minimum=0)] = 0.1
+    memory_ratio: Annotated[
+        float,
+        Setting(
+            "The share of each node's memory that services may declare: 0.9 keeps a tenth for the host.",
+            minimum=0,
+            maximum=MAX_FACTOR,
+        ),
+    ] = 1.0
+    hang_limit_s: Annotated[
+        float,
+        Setting("A node is fenced if its disk or a job has been reported to hang for this long; 0: never.", minimum=0),
+    ] = 60.0
+    max_workers: Annotated[
+        int, Setting("How many services a node starts, stops or moves at the same time, besides light ones.", minimum=1)
+    ] = 4
+    max_light_workers: Annotated[
+        int, Setting("How many light services a node starts or stops at a time, up to 128.", minimum=1, maximum=128)
+    ] = 32
+    light_types: Annotated[
+        str, Setting("The types whose services are light unless they declare memory: proc,unit or none.", "TYPES")
+    ] = "proc"
+    timing: dict[str, Any] = {}
+    fencing: dict[str, list[list[FenceDevice]]] = {}
+    """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
+
+    def __post_init__(self) -> None:
+        if not all(devices for levels in self.fencing.values() for devices in (levels, *levels)):
+            raise ValueError("a node's fencing needs at least one level, and each level at least one device")
+        for name, declared in CLUSTER_SETTINGS.items():
+            declared.setting.check(name, getattr(self, name))
+        if not self.memory_ratio:
+            raise ValueError("memory_ratio must be above 0")
+
+
+CLUSTER_SETTINGS = _find_settings(Settings)
+"""The settings of the cluster by name, except its timing and fencing."""
+
+
+class Capacity(msgspec.Struct):
+    """The size of a node, or the maximum size of a service."""
+
+    maxcpu: float = 0
+    """Processors; for a service, 0 means as many as its node has."""
+    maxmem: int = 0
+    """Bytes."""
+
+    def __post_init__(self) -> None:
+        _require_amounts(self.maxcpu, self.maxmem)
+
+
+class Usage(msgspec.Struct):
+    """The measured usage of a node or a service."""
+
+    cpu: float = 0
+    """Processors."""
+    mem: int = 0
+    """Bytes."""
+
+    def __post_init__(self) -> None:
+        _require_amounts(self.cpu, self.mem)
+
+
+def _require_amounts(cpu: float, mem: int) -> None:
+    if not 0 <= cpu < inf or mem < 0:
+        raise ValueError("processors and memory must be numbers of at least 0")
+
+
+class StaticStats(msgspec.Struct):
+    """Sizes by node and by service."""
+
+    nodes: dict[str, Capacity] = {}
+    services: dict[str, Capacity] = {}
+
+    def __post_init__(self) -> None:
+        for node, size in self.nodes.items():
+            if not (size.maxcpu and size.maxmem):
+                raise ValueError(f"node {node} must have processors and memory")
+
+
+class DynamicStats(msgspec.Struct):
+    """Measured usage by node and by service."""
+
+    nodes: dict[str, Usage] = {}
+    services: dict[str, Usage] = {}
+
+
+class Command(msgspec.Struct, omit_defaults=True):
+    """One command of an operator, as text: ``migrate proc:web node2``."""
+
+    id: int
+    text: str
+    queued_at_s: float | None = None
+    """The operator's time of day. It is only displayed."""
+
+    @property
+    def is_move(self) -> bool:
+        """Whether the command moves a service."""
+        return self.text.startswith(("migrate ", "relocate "))
+
+    @property
+    def is_stop(self) -> bool:
+        """Whether the command stops a service."""
+        return self.text.startswith("stop ")
+
+    def for_service(self, sid: str) -> Command:
+        """Return the same command for another service."""
+        verb, _, *arguments = self.text.split()
+        return replace(self, text=" ".join((verb, sid, *arguments)))
+
+
+class Commands(msgspec.Struct):
+    """The queue of commands."""
+
+    last_id: int = 0
+    queue: list[Command] = []
+
+
+class Update(msgspec.Struct):
+    """The node that is being updated. The document's revision identifies the update."""
+
+    node: str = ""
+
+
+class StatusSummary(msgspec.Struct):
+    """The parts of the manager status that can be read without decoding every record."""
+
+    nodes: dict[str, str] = {}
+    services: dict[str, Any] = {}
+    maintenance: list[str] = []
+    disarm: Any = None
+    failures: dict[str, dict[str, int]] = {}
+    replicas: dict[str, list[str]] = {}
+
+
+T = TypeVar("T")
+
+
+def parse(document: Document, kind: type[T], name: str, absent: T) -> T:
+    """Decode the document's value as ``kind``; returns ``absent`` if there is no document. Raises DocumentError."""
+    if document.value is None:
+        return absent
+    try:
+        return msgspec.convert(document.value, kind)
+    except msgspec.ValidationError as problem:
+        raise DocumentError(f"document '{name}': {problem}") from None
+
+
+class DocumentCache:
+    """Decodes each revision of a document only once. The returned values must not be changed in place."""
+
+    def __init__(self) -> None:
+        self._values: dict[str, tuple[int, Any]] = {}
+        self._entries: dict[str, tuple[Mapping[str, JSON], Mapping[str, Any]]] = {}
+
+    def read(self, snapshot: Snapshot, key: str, load: Callable[[Snapshot], T]) -> T:
+        """Return the result of ``load`` for this revision of the document. Raises DocumentError."""
+        revision = snapshot[key].revision
+        if key not in self._values or self._values[key][0] != revision:
+            self._values[key] = revision, load(snapshot)
+        value: T = self._values[key][1]
+        return value
+
+    def read_entries(self, key: str, raw: Mapping[str, JSON], kind: type[T]) -> dict[str, T]:
+        """Decode a document's entries, reusing the cached object of each entry that has not changed.
+
+        Raises msgspec.ValidationError if an entry is malformed, and TypeError or AttributeError if ``raw`` is not a
+        mapping.
+        """
+        cached_raw, cached = self._entries.get(key, ({}, {}))
+        changed = {name: entry for name, entry in raw.items() if name not in cached or entry != cached_raw[name]}
+        decoded = {**cached, **msgspec.convert(changed, dict[str, kind])}  # type: ignore[valid-type] # made at run time
+        current = {name: decoded[name] for name in raw}
+        self._entries[key] = raw, current
+        return dict(current)
+
+
+def working_copy(status: Status) -> Status:
+    """Return a copy of the status that may be changed. Its records are shared: replace them, do not modify them."""
+    return replace(
+        status,
+        nodes=dict(status.nodes),
+        services=dict(status.services),
+        maintenance=list(status.maintenance),
+        disarm=status.disarm and replace(status.disarm),
+    )
+
+
+def dump(value: object) -> JSON:
+    """Encode a value for the store."""
+    return msgspec.to_builtins(value)
+
+
+def lrm_key(node: str) -> str:
+    """The key of a node's LRM status."""
+    return f"lrm/{node}"
+
+
+def member_key(sid: str, member: str) -> str:
+    """The key of a group's member in ``LrmStatus.exits`` and ``LrmStatus.versions``."""
+    return f"{sid}/{member}"
+
+
+def status_of(snapshot: Snapshot) -> Status:
+    return parse(snapshot[STATUS], Status, STATUS, Status())
+
+
+def status_summary_of(snapshot: Snapshot) -> StatusSummary:
+    return parse(snapshot[STATUS], StatusSummary, STATUS, StatusSummary())
+
+
+def resources_of(snapshot: Snapshot) -> dict[str, Resource]:
+    return parse(snapshot[RESOURCES], dict[str, Resource], RESOURCES, {})
+
+
+def admitted_of(snapshot: Snapshot) -> dict[str, Admitted]:
+    return parse(snapshot[ADMITTED], dict[str, Admitted], ADMITTED, {})
+
+
+def settings_of(snapshot: Snapshot) -> Settings:
+    return parse(snapshot[SETTINGS], Settings, SETTINGS, Settings())
+
+
+def static_stats_of(snapshot: Snapshot) -> StaticStats:
+    return parse(snapshot[STATIC_STATS], StaticStats, STATIC_STATS, StaticStats())
+
+
+def dynamic_stats_of(snapshot: Snapshot) -> DynamicStats:
+    return parse(snapshot[DYNAMIC_STATS], DynamicStats, DYNAMIC_STATS, DynamicStats())
+
+
+def members_of(snapshot: Snapshot) -> list[str]:
+    return parse(snapshot[MEMBERS], list[str], MEMBERS, [])
+
+
+def commands_of(snapshot: Snapshot) -> Commands:
+    return parse(snapshot[COMMANDS], Commands, COMMANDS, Commands())
+
+
+def update_of(snapshot: Snapshot) -> Update:
+    return parse(snapshot[UPDATE], Update, UPDATE, Update())
+
+
+def lrm_of(snapshot: Snapshot, node: str) -> LrmStatus:
+    return parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node), LrmStatus())
+
+
+def started_version(snapshot: Snapshot, sid: str, node: str) -> int:
+    """Return the version of its configuration with which the service was started on this node."""
+    return lrm_of(snapshot, node).versions.get(sid, 0)
+
+
+def reason_entry(request_id: str) -> str:
+    """The entry of a presence document that has the reason for a failed check."""
+    return f"{request_id} reason"

@@ -1,0 +1,59 @@
+"""What the master needs from the drivers of services.
+
+Traces hide configurations, so a daemon must neither examine nor compare them. Its host does both with
+:func:`collect_facts`, and the trace records the answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TypeAlias
+
+from hacore.core.documents.schema import ADMITTED, RESOURCES, admitted_of, resources_of, status_summary_of
+from hacore.core.protocol.requests import JSON, UNKNOWN_USE, ServiceDescription, ServiceFacts, Snapshot
+
+Describer: TypeAlias = Callable[[str, Mapping[str, JSON]], ServiceDescription]
+"""Returns the driver's description of a service with a configuration."""
+
+
+def get_facts_basis(snapshot: Snapshot) -> object:
+    """Return a value that changes whenever the facts may."""
+    unconfigured = status_summary_of(snapshot).services.keys() - (snapshot[RESOURCES].value or {}).keys()
+    return snapshot[RESOURCES].revision, snapshot[ADMITTED].revision, unconfigured
+
+
+def collect_facts(snapshot: Snapshot, describe: Describer) -> dict[str, ServiceFacts]:
+    """Return the facts of each service that is configured or has a record."""
+    return collect_named_facts(snapshot, describe)[0]
+
+
+def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[str, ServiceFacts], list[str]]:
+    """Return the facts, and the name of each use by its number. The names may contain secrets."""
+    resources, admitted = resources_of(snapshot), admitted_of(snapshot)
+    numbers: dict[str, int] = {}
+
+    def number(description: ServiceDescription) -> tuple[int, ...]:
+        known = tuple([numbers.setdefault(use, len(numbers)) for use in description.uses])
+        return known if description.is_complete else (*known, UNKNOWN_USE)
+
+    def collect(sid: str) -> ServiceFacts:
+        entry = admitted.get(sid)
+        config = resources[sid].config if sid in resources else entry.config if entry else {}
+        wanted = describe(sid, config)
+        is_changed = entry is not None and entry.config != config
+        current = describe(sid, entry.config) if entry and is_changed else wanted
+        earlier = [use for old in entry.earlier_configs for use in number(describe(sid, old))] if entry else []
+        return ServiceFacts(
+            can_migrate=wanted.can_migrate,
+            is_identified_by_config=wanted.is_identified_by_config,
+            wanted_uses=number(wanted),
+            admitted_uses=number(current),
+            earlier_uses=tuple(earlier),
+            is_changed=is_changed,
+            is_proposed=entry is not None and bool(entry.proposal_id) and entry.proposed_config == config,
+            needs_search=not current.includes(wanted),
+            replicas=current.replicas,
+        )
+
+    facts = {sid: collect(sid) for sid in sorted({*resources, *status_summary_of(snapshot).services})}
+    return facts, list(numbers)

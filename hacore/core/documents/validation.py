@@ -1,0 +1,355 @@
+"""Leave out the invalid parts of documents, and keep them when the documents are written.
+
+A document may have been edited by hand, damaged, or written by a newer version of hacore. What is invalid must affect
+as little as possible, so one entry or field is left out, not the whole document:
+
+1. An invalid entry or field counts as absent, if its absence is harmless (:data:`DOCUMENT_TYPES` lists these parts).
+2. A service whose configuration or record is invalid is left alone. Its record gets the state ``unreadable``: the
+   master does nothing with it, the LRM of its node continues to guard it, and no worker is started for it.
+3. Without ``resources`` or ``manager/status`` nothing can be decided: masters decide nothing, and LRMs only renew their
+   locks, until the document is repaired.
+
+Unknown fields are ignored, because a newer version may have written them. :func:`keep_unread_parts` puts them and all
+invalid parts back into a document that is written.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from hacore.core.documents.node_reports import (
+    NODE_REPORTS,
+    DrillRequest,
+    NodeReport,
+    ReplicaRecord,
+    drill_request_key,
+    record_key,
+)
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.schema import (
+    ADMITTED,
+    COMMANDS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    STATIC_STATS,
+    STATUS,
+    UNREADABLE,
+    UPDATE,
+    Admitted,
+    Commands,
+    DocumentError,
+    DynamicStats,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Settings,
+    StaticStats,
+    Status,
+    Update,
+    dump,
+    lrm_key,
+)
+from hacore.core.protocol.locks import expiry_key
+from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.tables.disarm_table import DISARM
+from hacore.core.protocol.tables.node_table import NODE
+from hacore.core.protocol.tables.service_table import SERVICE
+from hacore.core.protocol.tables.worker_table import WORKER
+
+Path = tuple[str | int, ...]
+"""The keys and indices that lead to a part of a document."""
+
+
+@dataclass(frozen=True, slots=True)
+class InvalidPart:
+    """A part of a document that cannot be used, and why."""
+
+    key: str
+    path: Path
+    reason: str
+    blocks: bool = False
+    """Whether nothing can be decided until it is repaired."""
+
+    def __str__(self) -> str:
+        return f"{' '.join(map(str, (self.key, *self.path)))}: {self.reason}"
+
+
+class DocumentType(NamedTuple):
+    """The type of a document, and the parts that are left out by themselves, innermost first ("*" is any key)."""
+
+    type: Any
+    parts: tuple[tuple[str, ...], ...] = ()
+    find_unknown_state: Callable[[Any], str] = lambda _: ""
+    """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
+    required: bool = False
+
+
+def _find_unknown_state(status: Status) -> str:
+    states = [
+        *((SERVICE, record.state, ".services[...].state") for record in status.services.values()),
+        *((NODE, state, ".nodes[...]") for state in status.nodes.values()),
+        *((DISARM, disarm.state, ".disarm.state") for disarm in (status.disarm,) if disarm),
+    ]
+    unknown = ((state, place) for table, state, place in states if state not in table.states_by_name)
+    return next(
+        (f"state '{state}' is unknown to this version of hacore - at `${place}`" for state, place in unknown), ""
+    )
+
+
+_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
+"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.requests.Outcome`."""
+
+
+def _find_unknown_outcome(lrm: LrmStatus) -> str:
+    """Return which outcome is unknown. It counts as none, so the service is left as it is."""
+    unknown = (outcome for outcome in lrm.results.values() if outcome not in _OUTCOMES)
+    return next(
+        (f"outcome '{outcome}' is unknown to this version of hacore - at `$.results[...]`" for outcome in unknown), ""
+    )
+
+
+_EACH_ENTRY = (("*",),)
+_NODES_AND_SERVICES = (("nodes", "*"), ("services", "*"), ("*",))
+DOCUMENT_TYPES: Mapping[str, DocumentType] = {
+    RESOURCES: DocumentType(dict[str, Resource], _EACH_ENTRY, required=True),
+    ADMITTED: DocumentType(dict[str, Admitted], _EACH_ENTRY),
+    RULES: DocumentType(dict[str, Rule], _EACH_ENTRY),
+    SETTINGS: DocumentType(Settings, (("fencing", "*"), ("*",))),
+    MEMBERS: DocumentType(list[str]),
+    COMMANDS: DocumentType(Commands, (("queue", "*"), ("*",))),
+    UPDATE: DocumentType(Update),
+    STATIC_STATS: DocumentType(StaticStats, _NODES_AND_SERVICES),
+    DYNAMIC_STATS: DocumentType(DynamicStats, _NODES_AND_SERVICES),
+    # ``disarm`` and ``last_request_id`` are needed: services may run elsewhere, and no request id may be used twice.
+    STATUS: DocumentType(
+        Status,
+        (
+            ("services", "*"),
+            ("nodes", "*"),
+            ("refusals", "*"),
+            ("refusals",),
+            ("maintenance",),
+            ("master",),
+            ("imbalanced_rounds",),
+            ("failures",),
+            ("held_back",),
+            ("required_runs",),
+            ("dependent_stops",),
+            ("replicas",),
+        ),
+        _find_unknown_state,
+        required=True,
+    ),
+}
+_LRM_STATUS = DocumentType(
+    LrmStatus,
+    (
+        ("results", "*"),
+        ("versions", "*"),
+        ("exits", "*"),
+        ("problems", "*"),
+        ("busy",),
+        ("cleared",),
+        ("start_ids",),
+        ("holders",),
+        ("not_running",),
+        ("health", "*"),
+        ("health",),
+        ("mode",),
+        ("is_stop_overdue",),
+    ),
+    _find_unknown_outcome,
+)
+
+
+def _describe_report(report: NodeReport[Any]) -> DocumentType:
+    return DocumentType(report.content, _EACH_ENTRY) if report.has_entries else DocumentType(report.content)
+
+
+_TYPES_BY_PREFIX = {
+    lrm_key(""): _LRM_STATUS,
+    **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
+    record_key(""): DocumentType(ReplicaRecord),
+    drill_request_key(""): DocumentType(DrillRequest),
+    expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
+}
+
+
+@lru_cache(maxsize=4096)  # called for each key of each read
+def type_of(key: str) -> DocumentType | None:
+    """Return the type of the document with this key; None if its content is not checked, or the key is unknown."""
+    return next((kind for prefix, kind in _TYPES_BY_PREFIX.items() if key.startswith(prefix)), DOCUMENT_TYPES.get(key))
+
+
+class DocumentFilter:
+    """Leaves out the invalid parts of each snapshot that a process reads; checks each revision of a document once."""
+
+    def __init__(self) -> None:
+        self.invalid_parts: tuple[InvalidPart, ...] = ()
+        """The invalid parts of the last snapshot."""
+        self._checked: dict[str, tuple[Document, tuple[InvalidPart, ...]]] = {}
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether nothing can be decided with the last snapshot."""
+        return any(part.blocks for part in self.invalid_parts)
+
+    def apply(self, snapshot: Snapshot) -> Snapshot:
+        """Return the snapshot without its invalid parts."""
+        documents, found = dict(snapshot.documents), list[InvalidPart]()
+        for key, document in snapshot.documents.items():
+            if document_type := type_of(key):
+                if key not in self._checked or self._checked[key][0].revision != document.revision:
+                    self._checked[key] = _leave_out_invalid(key, document, document_type)
+                if invalid := self._checked[key][1]:
+                    documents[key] = self._checked[key][0]
+                    found += invalid
+        self.invalid_parts = tuple(found)
+        if not found:
+            return snapshot
+        return Snapshot(_mark_unreadable(snapshot, documents, found), snapshot.revision)
+
+
+def leave_out_invalid(snapshot: Snapshot) -> Snapshot:
+    """Return the snapshot without its invalid parts. Raises DocumentError if nothing can be decided without them."""
+    documents = DocumentFilter()
+    valid = documents.apply(snapshot)
+    for part in documents.invalid_parts:
+        if part.blocks:
+            raise DocumentError(f"{part}; `hacore status` shows how to repair it")
+    return valid
+
+
+def valid_value(key: str, value: JSON) -> Any:
+    """Return the value of one document without its invalid parts; {} if it is absent, or nothing is valid."""
+    return DocumentFilter().apply(Snapshot({key: Document(value, 1)}, 1))[key].value or {}
+
+
+def find_invalid_parts(snapshot: Snapshot) -> tuple[InvalidPart, ...]:
+    """Return all invalid parts of the documents."""
+    found = DocumentFilter()
+    found.apply(snapshot)
+    return found.invalid_parts
+
+
+def _leave_out_invalid(
+    key: str, document: Document, document_type: DocumentType
+) -> tuple[Document, tuple[InvalidPart, ...]]:
+    def find_error(value: JSON) -> str:
+        try:
+            return document_type.find_unknown_state(msgspec.convert(value, document_type.type))
+        except msgspec.ValidationError as problem:
+            return str(problem)
+
+    value, found = document.value, list[InvalidPart]()
+    error = "" if value is None else find_error(value)
+    for pattern in document_type.parts:
+        if not error:
+            break
+        value, errors = _prune(value, pattern, find_error)
+        found += [_locate(key, path, reason) for path, reason in errors]
+        error = find_error(value)
+    if error:
+        found.append(replace(_locate(key, (), error), blocks=document_type.required))
+        value = None
+    return Document(value, document.revision), tuple(found)
+
+
+def _prune(
+    value: JSON, pattern: tuple[str, ...], find_error: Callable[[JSON], str]
+) -> tuple[JSON, list[tuple[Path, str]]]:
+    """Leave out the parts at ``pattern`` that are invalid even if the document contains nothing else."""
+    if not isinstance(value, dict | list):
+        return value, []
+    name, *deeper = pattern
+    is_list, kept, errors = isinstance(value, list), dict[Any, JSON](), list[tuple[Path, str]]()
+    parts = value.items() if isinstance(value, dict) else enumerate(value)
+    for key, part in parts:
+
+        def find_part_error(found: JSON, key: Any = key) -> str:
+            return find_error([found] if is_list else {key: found})
+
+        if name not in {"*", key}:
+            kept[key] = part
+        elif deeper:
+            kept[key], found = _prune(part, tuple(deeper), find_part_error)
+            errors += [((key, *path), error) for path, error in found]
+        elif error := find_part_error(part):
+            errors.append(((key,), error))
+        else:
+            kept[key] = part
+    return [*kept.values()] if is_list else kept, errors
+
+
+def _locate(key: str, path: Path, error: str) -> InvalidPart:
+    """Continue the path to the field that msgspec's message names, such as "... - at `$[...].max_restart`"."""
+    reason, _, place = error.partition(" - at `$")
+    fields = re.findall(r"\.(\w+)|\[(\d+|\.\.\.)\]", place)[len(path) :]
+    for name, index in fields:
+        if index == "...":
+            break
+        path = (*path, name or int(index))
+    return InvalidPart(key, path, reason)
+
+
+def _mark_unreadable(
+    snapshot: Snapshot, documents: Mapping[str, Document], found: Iterable[InvalidPart]
+) -> Mapping[str, Document]:
+    """Give the state ``unreadable`` to the records of services that are invalid in one of their two documents, and
+    replace invalid members by the nodes that the master knows."""
+    marked = dict(documents)
+    status, raw = documents.get(STATUS, Document(None, 0)), snapshot[STATUS].value
+    if isinstance(status.value, dict) and isinstance(raw.get("services", {}), dict):
+        in_status = {part.path[1] for part in found if part.key == STATUS and part.path[:1] == ("services",)}
+        in_resources = {part.path[0] for part in found if part.key == RESOURCES and part.path}
+        records = raw.get("services", {})
+        unreadable = {sid: _unreadable_record(records[sid]) for sid in in_status | in_resources if sid in records}
+        if unreadable:
+            value = {**status.value, "services": {**status.value.get("services", {}), **unreadable}}
+            marked[STATUS] = Document(value, status.revision)
+    if MEMBERS in documents and documents[MEMBERS].value is None and isinstance(status.value, dict):
+        marked[MEMBERS] = Document(sorted(status.value.get("nodes", ())), documents[MEMBERS].revision)
+    return marked
+
+
+_PLACE_FIELDS = ("node", "request_id", "target")
+
+
+def _unreadable_record(raw: JSON) -> JSON:
+    """A record that keeps what is known of the service's place. Without a node, it may run on each."""
+    fields = raw if isinstance(raw, dict) else {}
+    node, request_id, target = (value if isinstance(value := fields.get(name), str) else "" for name in _PLACE_FIELDS)
+    return dump(ServiceRecord(UNREADABLE, node, request_id, target))
+
+
+def keep_unread_parts(key: str, raw: JSON, valid: JSON, new: JSON) -> JSON:
+    """Return ``new`` with all parts of ``raw`` that were left out of ``valid``, or that this version does not know.
+
+    ``raw`` is the document that is replaced, ``valid`` is what the filter left of it.
+    """
+    document_type = type_of(key)
+    if document_type is None or raw is None or valid is None:
+        return new
+    return _merge(raw, dump(msgspec.convert(valid, document_type.type)), new)
+
+
+def _merge(raw: JSON, known: JSON, new: JSON) -> JSON:
+    if new == known:
+        return raw
+    if not (isinstance(raw, dict) and isinstance(known, dict) and isinstance(new, dict)):
+        return new
+    if raw.get("request_id") != new.get("request_id"):
+        return new  # a record of another request: unknown fields of the old one may not hold for it
+    merged = {
+        name: _merge(raw.get(name), known[name], value) if name in known else value for name, value in new.items()
+    }
+    return {**{name: value for name, value in raw.items() if name not in known}, **merged}

@@ -1,0 +1,430 @@
+"""What the states of systemd's units show about a ``unit`` service, and what else would start it.
+
+The service is the named unit with its *parts*:
+
+- the units that are ``PartOf=`` it, such as the instances behind an empty wrapper;
+- its helpers: service units that it pulls in, and that require it or are bound to it. With a dependency in only one
+  direction, a unit is a client, or may serve others;
+- the sockets and paths that activate it;
+- if it is a timer, its *job*: the unit that it activates;
+- and the parts of these parts.
+
+It has ended when all of them are down. It works while the named unit and the service units among the parts that it
+pulls in are active, and have their main processes. ``ActiveState`` alone does not show that: a unit with
+``RemainAfterExit=yes`` stays active without a process, and one without ``MainPID`` while any child lives. So each node
+keeps a :class:`UnitMemory` of the main processes that it has seen.
+
+A timer works while it is active, whether its job is idle, runs or has failed: a restart or a move might repeat the job.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hacore.core.evidence.observations import (
+    Evidence,
+    Leftover,
+    MainProcess,
+    PendingStart,
+    Report,
+    TopProcess,
+    Unit,
+    UnitLinks,
+    UnitMemory,
+    Units,
+    Unmonitored,
+)
+
+STOPPED_STATES = frozenset({"inactive", "failed"})
+CHANGING_STATES = frozenset({"activating", "deactivating", "reloading"})
+SLOW_STOP_S = 3.0
+"""A stop command that has waited this long for its daemon may give up with an error, as those of init scripts do."""
+
+# ----------------------------------------------------------------------------------------------------------- parts
+
+
+def list_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return the unit and its parts, as far as ``links`` reaches. The result is complete if ``links`` has them all."""
+    return follow(name, lambda part: _list_direct_parts(links[part]) if part in links else ())
+
+
+def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Like :func:`list_parts`, without those that are also part of another service unit.
+
+    systemd stops such a unit with either of the two, so a stop waits for it. But it may run for the other one.
+    """
+    parts = set(list_parts(name, links))
+
+    def is_own(part: str) -> bool:
+        return part in links[name].jobs or all(owner in parts for owner in links[part].part_of if is_service(owner))
+
+    return follow(name, lambda part: filter(is_own, _list_direct_parts(links[part])))
+
+
+def _list_direct_parts(links: UnitLinks) -> list[str]:
+    helpers = [name for name in links.required_by if name in links.pulls_in and is_service(name)]
+    triggers = filter(is_trigger, links.triggered_by)
+    return [*links.consists_of, *helpers, *triggers, *links.jobs]
+
+
+def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return ``first`` and all names that can be reached from it, the nearest first."""
+    found = [first]
+    for name in found:
+        found += sorted({*list_next(name)}.difference(found))
+    return found
+
+
+def is_service(name: str) -> bool:
+    return name.endswith(".service")
+
+
+def is_timer(name: str) -> bool:
+    return name.endswith(".timer")
+
+
+def is_trigger(name: str) -> bool:
+    return name.endswith((".socket", ".path"))
+
+
+# -------------------------------------------------------------------------------------------------- main processes
+
+
+def update_memory(unit: Unit) -> UnitMemory:
+    """Return the unit's memory, with the main processes that it has now."""
+    memory = get_memory(unit)
+    if unit.state != "active" or unit.has_job:
+        return memory
+    main_pids = memory.main_pids
+    if unit.main_pid:
+        main_pids = (unit.main_pid,)
+    elif not main_pids or unit.reload_pid not in {0, memory.reload_pid}:  # a reload may replace the daemon
+        candidates = [it for it in unit.top_processes if it.leads_session or not _has_main_process(unit)]
+        main_pids = _guess_main_pids([it for it in candidates if it.pid not in main_pids]) or main_pids
+    had_processes = memory.had_processes or bool(unit.pids)
+    return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes)
+
+
+def get_memory(unit: Unit) -> UnitMemory:
+    """Return what applies to the current start. A forking unit that has had a daemon must have one each time."""
+    if unit.invocation in {"", unit.memory.invocation}:
+        return unit.memory
+    return UnitMemory(unit.invocation, had_processes=unit.memory.had_processes and unit.type == "forking")
+
+
+def _guess_main_pids(candidates: Sequence[TopProcess]) -> tuple[int, ...]:
+    """Return the only candidate, or those that lead a session as daemons do. The others may be background jobs."""
+    return tuple(it.pid for it in candidates if it.leads_session or len(candidates) == 1)
+
+
+def _is_alive(unit: Unit, pid: int) -> bool:
+    return unit.is_main_alive if pid == unit.main_pid else pid in unit.pids
+
+
+def _has_main_process(unit: Unit) -> bool:
+    return any(_is_alive(unit, pid) for pid in get_memory(unit).main_pids)
+
+
+def has_lost_main_process(unit: Unit) -> bool:
+    """Whether a main process has ended, or all processes of a unit without a known one."""
+    memory = update_memory(unit)
+    if memory.main_pids:
+        return not all(_is_alive(unit, pid) for pid in memory.main_pids)
+    return memory.had_processes and not unit.pids
+
+
+# ----------------------------------------------------------------------------------------------------------- stops
+
+
+def is_down(unit: Unit) -> bool:
+    """Whether the unit is stopped, has no job, and has no processes. ``KillMode=process`` may leave some."""
+    return unit.state in STOPPED_STATES and not unit.has_job and not unit.pids
+
+
+def is_changing(unit: Unit) -> bool:
+    """Whether systemd is changing the unit's state, or has a job queued to do so."""
+    return unit.has_job or unit.state in CHANGING_STATES
+
+
+def lacks_stop_request(unit: Unit) -> bool:
+    """Whether the unit is up, and nothing is about to stop it; for example because it was started during the stop."""
+    return unit.state not in {*STOPPED_STATES, "deactivating"} and not unit.has_job
+
+
+def list_halted(units: Sequence[Unit]) -> list[Unit]:
+    """Return the needed units that are being stopped on request, or are inactive; none if any of them has failed."""
+    needed = _list_needed(units) if units else []
+    if any(unit.state == "failed" for unit in needed):
+        return []
+    return [unit for unit in needed if (unit.state, unit.has_job) in {("deactivating", True), ("inactive", False)}]
+
+
+def has_ended_stop_command(unit: Unit) -> bool:
+    """Whether the stop is past ``ExecStop=``, so that a kill of the unit's processes no longer skips that command."""
+    return unit.sub_state.endswith("-sigterm") or unit.state in STOPPED_STATES
+
+
+def record_stop_request(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit whose stop begins now."""
+    memory = update_memory(unit)
+    has_worked = unit.state in {"active", "reloading"} and not has_lost_main_process(unit)
+    return replace(memory, is_stopping=memory.is_stopping or has_worked)
+
+
+def record_stop_progress(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit that is being stopped."""
+    memory = get_memory(unit)
+    is_waiting = unit.type == "forking" and unit.sub_state == "stop" and unit.state_age_s >= SLOW_STOP_S
+    return replace(memory, was_slow=True) if is_waiting and _has_main_process(unit) else memory
+
+
+def record_stop_failure(unit: Unit) -> UnitMemory:
+    """Return the memory of a unit whose stop has ended."""
+    return replace(get_memory(unit), stop_failure=explain_failed_stop(unit))
+
+
+def is_abandoned(unit: Unit) -> bool:
+    """Whether nothing will end the unit's remaining processes.
+
+    The stop command of an init script may return as soon as it has sent SIGTERM, so its daemon gets time to exit.
+    """
+    is_exiting = unit.has_stop_command and get_memory(unit).is_stopping and _has_main_process(unit)
+    return unit.state in STOPPED_STATES and not is_exiting
+
+
+def outlives_processes(unit: Unit) -> bool:
+    """Whether the unit can be active without a process."""
+    return unit.type == "oneshot" or unit.remains_after_exit
+
+
+def explain_failed_stop(unit: Unit) -> str:
+    """Return which stop command has failed, and what to do; "" if none has, or if the operator has reset the unit.
+
+    For a unit that consists of processes, the kernel decides in two cases: after a crash, when commands such as
+    ``kill $MAINPID`` must fail, and after a timeout, whether that of hacore, of systemd or of the command.
+    """
+    if unit.state != "failed":
+        return ""
+    memory = get_memory(unit)
+    is_only_evidence = outlives_processes(unit) and not memory.had_processes
+    for command in unit.failed_stop_commands:
+        has_timed_out = command.was_killed or (memory.was_slow and command.setting == "ExecStop")
+        if is_only_evidence or (memory.is_stopping and not has_timed_out):
+            failure = f"{command.setting}={command.program} has failed with status {command.status}"
+            return f"{failure}; end what it should have ended, then run `systemctl reset-failed {unit.name}`"
+    return memory.stop_failure
+
+
+# -------------------------------------------------------------------------------------------------------- verdicts
+
+
+def interpret(observation: Units) -> list[Evidence]:
+    """Return what the units show, in the terms that all types of services have."""
+    units = observation.units
+    needed = _list_needed(units)
+    found: list[Evidence] = [Leftover(text) for text in map(explain_failed_stop, units) if text]
+    failures = [text for text in map(_explain_failure, needed) if text]
+    found += [MainProcess(is_alive=False, text=text) for text in failures]
+    if not (remaining := [unit for unit in units if not is_down(unit)]):
+        return [*found, Report("stopped")]
+    is_crash = failures and units[0].state in {"active", "activating"}  # what remains matters only after a stop
+    found.append(Report("running", "" if is_crash else "; ".join(map(_describe, remaining))))
+    if any(map(is_changing, needed)):
+        return [*found, PendingStart()]
+    if not any(unit.pids or unit.main_pid or is_timer(unit.name) for unit in needed):
+        return [*found, Unmonitored()]
+    main_pids = [pid for unit in needed for pid in update_memory(unit).main_pids if _is_alive(unit, pid)]
+    return [*found, *(MainProcess(is_alive=True, pid=pid) for pid in main_pids)]
+
+
+def explain_failed_start(units: Sequence[Unit]) -> str:
+    """Return why the units do not work right after their start; "" if they do, or are still starting."""
+    for unit in _list_needed(units):
+        if not (failure := _explain_failure(unit)):
+            continue
+        if unit.state == "failed":
+            failure = f"{unit.name} exited right after its start ({unit.result})"
+        elif unit.state == "inactive":  # systemd unloads such a unit, and with it the reason
+            failure = f"{unit.name} has exited without an error, or a condition or a dependency has prevented its start"
+        return f"{failure}; see `journalctl -u {unit.name}`"
+    return ""
+
+
+def _list_needed(units: Sequence[Unit]) -> list[Unit]:
+    """Return the named unit, and the service units that its start should have left running."""
+    if is_timer(units[0].name):
+        return [units[0]]
+    by_name = {unit.name: unit for unit in units}
+    names = follow(units[0].name, lambda name: by_name.keys() & by_name[name].links.pulls_in)
+    parts = [by_name[name] for name in names[1:] if is_service(name)]
+    return [units[0], *(part for part in parts if not _may_be_inactive(part) and not _is_finished_script(part))]
+
+
+def _is_finished_script(part: Unit) -> bool:
+    """Whether systemd has seen its command succeed, and keeps it active as it does for a oneshot unit."""
+    return part.type in {"simple", "exec"} and part.sub_state == "exited" and not part.pids
+
+
+def _may_be_inactive(part: Unit) -> bool:
+    return part.state == "inactive" and not part.has_job and (part.was_skipped or part.type == "oneshot")
+
+
+def _explain_failure(unit: Unit) -> str:
+    """Return why a unit that should be running does not work; "" if it does, or is about to."""
+    is_settled = not unit.has_job
+    failures = {
+        "has ended, and systemd is about to restart it": unit.sub_state.startswith("auto-restart"),
+        "is stopping": unit.state == "deactivating",
+        "has ended, and systemd has restarted it": unit.has_just_restarted and unit.state not in STOPPED_STATES,
+        f"has failed ({unit.result})": is_settled and unit.state == "failed",
+        "is not active": is_settled and unit.state == "inactive",
+        "has lost its main process": is_settled and unit.state == "active" and has_lost_main_process(unit),
+    }
+    return next((f"{unit.name} {text}" for text, applies in failures.items() if applies), "")
+
+
+def _describe(unit: Unit) -> str:
+    if unit.pids:
+        return f"{unit.name} has processes: {_join_pids(unit.pids)}"
+    return f"{unit.name} has a job" if unit.state in STOPPED_STATES else f"{unit.name} is still {unit.state}"
+
+
+def _join_pids(pids: Collection[int], limit: int = 5) -> str:
+    first = ", ".join(map(str, sorted(pids)[:limit]))
+    return f"{first} and {len(pids) - limit} more" if len(pids) > limit else first
+
+
+# ---------------------------------------------------------------------------------------- starts without hacore
+#
+# What would make systemd start the service without hacore, and the commands that prevent it.
+#
+# A dependency alone starts nothing: a disabled wrapper still wants its instance, and each helper is bound to its
+# server. So dependencies are followed up to a unit that is enabled, active, or the target of the boot. The service's
+# own parts, the units that hacore has started, and the jobs of its timers do not count for being active.
+
+
+@dataclass(frozen=True, slots=True)
+class StartLinks:
+    """The ways in which one unit can be started."""
+
+    started_by: tuple[str, ...] = ()
+    """The units that want, require, uphold or trigger it, or are bound to it. systemd lists only loaded ones."""
+    required_by: tuple[str, ...] = ()
+    enabled_for: tuple[str, ...] = ()
+    """The units whose links to it `systemctl disable` removes, whether they are loaded or not."""
+    consists_of: tuple[str, ...] = ()
+    """The units that stop with it."""
+    is_active: bool = False
+    is_boot_target: bool = False
+    is_managed: bool = False
+    """Whether hacore has started it, as another service or member."""
+    install_source: str = ""
+    """The file from whose section [Install] a generator, such as Quadlet, creates its links at each reload."""
+
+
+@dataclass(frozen=True, slots=True)
+class StarterAdvice:
+    """Clauses for operators about the starters, and the commands that remove them; both empty if there is none."""
+
+    found: tuple[str, ...]
+    commands: tuple[str, ...]
+
+
+def list_relevant(parts: Sequence[str], links: Mapping[str, StartLinks]) -> list[str]:
+    """Return the parts and the units that may start them. The result is complete if ``links`` has them all."""
+    search = _Search(parts, links)
+
+    def list_next(name: str) -> Sequence[str]:
+        if name not in links or (name not in parts and search.is_of_machine(name) and search.is_origin(name)):
+            return ()
+        return links[name].started_by
+
+    return [*dict.fromkeys(name for part in parts for name in follow(part, list_next))]
+
+
+def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> StarterAdvice:
+    """Return the real starters of these units. ``links`` has all that :func:`list_relevant` names."""
+    search = _Search(parts, links)
+    found = [clause for part in parts for clause in search.explain(part)]
+    if not found:
+        return StarterAdvice((), ())
+    chain = [*dict.fromkeys(name for part in parts for name in follow(part, search.list_chain_starters))]
+    steps = {
+        "stop": [name for name in chain if name in parts or search.is_running_by_itself(name)],
+        "disable": [name for name in chain if search.list_enablers(name)],
+        "mask": [name for name in chain if search.list_fixed_starters(name) and search.can_mask(name)],
+    }
+    commands = tuple(shlex.join(("systemctl", verb, *names)) for verb, names in steps.items() if names)
+    edits = [search.explain_edit(name) for name in chain if search.list_fixed_starters(name)]
+    losses = [search.explain_other_parts(name) for name in chain if name not in parts]
+    return StarterAdvice((*found, *filter(None, (*edits, *losses))), commands)
+
+
+class _Search:
+    """The questions about one service. A *chain* leads from a part up to the nearest links that can be removed."""
+
+    def __init__(self, parts: Sequence[str], links: Mapping[str, StartLinks]) -> None:
+        self._parts, self._links = parts, links
+
+    def explain(self, part: str) -> list[str]:
+        starters = sorted({*self.list_enablers(part), *self._list_real_starters(part)})
+        return [f"systemd starts {part} with {', '.join(starters)}"] if starters else []
+
+    def list_enablers(self, name: str) -> list[str]:
+        return self._without_parts(self._links[name].enabled_for)
+
+    def is_running_by_itself(self, name: str) -> bool:
+        links = self._links[name]
+        timers = [self._links[it] for it in links.started_by if is_timer(it) and it in self._links]
+        is_managed = links.is_managed or any(timer.is_managed for timer in timers)
+        return links.is_boot_target or (links.is_active and not is_managed)
+
+    def list_chain_starters(self, name: str) -> list[str]:
+        """Return the real starters that can themselves be stopped and disabled."""
+        return [starter for starter in self._list_real_starters(name) if not self.is_of_machine(starter)]
+
+    def list_fixed_starters(self, name: str) -> list[str]:
+        """Return the real starters that belong to the machine, and that `systemctl disable` does not detach."""
+        return [starter for starter in self._list_real_starters(name) if self.is_of_machine(starter)]
+
+    def can_mask(self, name: str) -> bool:
+        """Whether hacore can still start the service if the unit is masked."""
+        links = self._links[name]
+        is_optional = is_trigger(name) and not {*links.required_by} & {*self._parts}
+        return not links.install_source and (name not in self._parts or is_optional)
+
+    def explain_edit(self, name: str) -> str:
+        """Return the change of a file that detaches the unit from its fixed starters; "" if a mask does."""
+        if self.can_mask(name):
+            return ""
+        source, starters = self._links[name].install_source, ", ".join(self.list_fixed_starters(name))
+        edit = f"[Install] from {source}" if source else f"the dependency of {starters} on {name}"
+        return f"remove {edit} on every node, and run `systemctl daemon-reload`"
+
+    def explain_other_parts(self, starter: str) -> str:
+        """Return which other units the advice takes down with a starter, such as a wrapper; "" if none."""
+        if others := ", ".join(self._without_parts(self._links[starter].consists_of)):
+            return f"without {starter}, systemd no longer runs {others} either, so start that in another way"
+        return ""
+
+    def _list_real_starters(self, name: str) -> list[str]:
+        """Return the other units that start it, except through the links of `systemctl enable`."""
+        links = self._links[name]
+        others = [starter for starter in self._without_parts(links.started_by) if starter not in links.enabled_for]
+        return [starter for starter in others if any(map(self.is_origin, follow(starter, self._list_above)))]
+
+    def _list_above(self, name: str) -> list[str]:
+        return [] if self.is_origin(name) else self._without_parts(self._links[name].started_by)
+
+    def is_origin(self, name: str) -> bool:
+        return self.is_running_by_itself(name) or bool(self.list_enablers(name))
+
+    def is_of_machine(self, name: str) -> bool:
+        """Whether it is a device, a mount, or a target that was not enabled, such as those of the boot."""
+        is_builtin_target = name.endswith(".target") and not self._links[name].enabled_for
+        return is_builtin_target or name.endswith((".device", ".mount"))
+
+    def _without_parts(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if name not in self._parts]

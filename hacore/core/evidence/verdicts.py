@@ -1,0 +1,271 @@
+"""The two verdicts about a service on one node: *does it work?* and *has all of it ended?*
+
+The questions are separate, because a service whose main process has died does not work, and has not ended either while
+a child lives. :func:`weigh` is the table of what each observation contributes to each answer. The contributions are
+then combined in the same way for both questions: one "no" decides, otherwise one "unknown" does, and "yes" needs an
+observation that supports it. So an observation that is missing or unknown never shows an end.
+
+    works    ended     state
+    yes      no        running
+    no       yes       stopped
+    no       no        broken: only a stop can show its end
+    anything else      unknown: the service stays on its node, and is left alone
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from enum import Enum
+from typing import Literal, NamedTuple, TypeAlias, assert_never
+
+from hacore.core.evidence.observations import (
+    Evidence,
+    HeldResource,
+    Leftover,
+    MainProcess,
+    Observations,
+    PackageActivity,
+    PendingStart,
+    PendingWrites,
+    Processes,
+    Report,
+    Software,
+    Units,
+    Unknown,
+    Unmonitored,
+)
+from hacore.core.evidence.units import interpret, list_halted
+
+
+def find_holder(node: str, owner: str, released_by: Collection[str], read_status: Callable[[str], str | None]) -> str:
+    """Return the ``owner`` if the service may run there, so that ``node`` must not take it; else "".
+
+    The owner is the node with which the service is registered outside hacore, as a guest of Proxmox VE is.
+    ``released_by`` are the nodes on which hacore has ended the service. It may have been started again by hand, which
+    only a node that is online can show: ``read_status`` returns None for any other. That a node is offline releases
+    nothing, because its guests keep running.
+    """
+    if owner in {"", node}:
+        return ""
+    return "" if owner in released_by and read_status(owner) in {None, "stopped"} else owner
+
+
+State: TypeAlias = Literal["running", "stopped", "broken", "unknown"]
+
+
+class Truth(Enum):
+    """The answer to one of the two questions."""
+
+    YES = "yes"
+    NO = "no"
+    UNKNOWN = "unknown"
+
+
+YES, NO, UNKNOWN = Truth.YES, Truth.NO, Truth.UNKNOWN
+
+
+class Verdict(NamedTuple):
+    """An answer, and the text of the observation that has decided it."""
+
+    answer: Truth
+    reason: str = ""
+
+
+class Weight(NamedTuple):
+    """What one observation contributes to each question; None for nothing."""
+
+    works: Truth | None
+    ended: Truth | None
+    text: str = ""
+    is_presence: bool = False
+    """Whether it shows the service itself on this node. A failure or a side effect may have other causes."""
+
+
+class Context(NamedTuple):
+    """What hacore has done with the service on this node. It decides whether an agent's lack of an answer counts."""
+
+    was_started: bool = True
+    """Whether the service may have been started since the node booted, and was not stopped since."""
+    lacks_prerequisites: bool = False
+    """Whether an earlier part of its group is stopped, such as the disk with its configuration."""
+    was_just_stopped: bool = False
+    """Whether the current operation has stopped the service, and has verified its end."""
+
+
+class Judgement(NamedTuple):
+    """Both verdicts about a service or a part of a group, from the same observations."""
+
+    sid: str
+    works: Verdict
+    ended: Verdict
+    is_present: bool
+    """Whether an observation shows the service itself. Only then is it stopped as a second copy."""
+    observations: Observations
+
+    @property
+    def state(self) -> State:
+        return _STATES.get((self.works.answer, self.ended.answer), "unknown")
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the state is unknown because the service itself has not answered. If that lasts, it has failed."""
+        reports = (it for it in self.observations if isinstance(it, Report))
+        return self.state == "unknown" and any(report.state == "silent" for report in reports)
+
+    def explain(self) -> str:
+        """Return a line for operators about a service that does not work."""
+        reasons = dict.fromkeys(filter(None, (self.works.reason, self.ended.reason)))
+        text = ", but ".join(reasons) or "it is not running"
+        return f"{self.sid}: {text}"
+
+
+_STATES: dict[tuple[Truth, Truth], State] = {(YES, NO): "running", (NO, YES): "stopped", (NO, NO): "broken"}
+_REPORTS = {
+    "running": (YES, NO),
+    "stopped": (NO, YES),
+    "failed": (NO, NO),
+    "error": (UNKNOWN, UNKNOWN),
+    "silent": (UNKNOWN, UNKNOWN),
+    "missing": (UNKNOWN, UNKNOWN),
+}
+
+
+def weigh(observation: Evidence) -> Weight:
+    """Return what an observation contributes to the two verdicts."""
+    match observation:
+        case Report(state, text):
+            weight = Weight(*_REPORTS[state], text, is_presence=state == "running")
+        case PendingStart():
+            weight = Weight(YES, NO, "its start is in progress", is_presence=True)
+        case MainProcess(is_alive=True):
+            weight = Weight(YES, NO, "it still runs", is_presence=True)
+        case MainProcess(text=text):
+            weight = Weight(NO, None, text)
+        case Processes("") | HeldResource("") | PendingWrites(""):
+            weight = Weight(None, YES)
+        case Processes(found):
+            weight = Weight(None, NO, f"its processes run: {found}", is_presence=True)
+        case HeldResource(text) | Leftover(text) | PendingWrites(text):
+            weight = Weight(None, NO, text)
+        case Unmonitored():
+            weight = Weight(None, None)
+        case Unknown(text):
+            weight = Weight(UNKNOWN, UNKNOWN, text)
+        case _:
+            assert_never(observation)
+    return weight
+
+
+def judge(sid: str, observations: Observations, context: Context = Context()) -> Judgement:  # noqa: B008 - immutable
+    """Return both verdicts."""
+    evidence: list[Evidence] = []
+    for observation in observations:
+        if isinstance(observation, Units):
+            evidence += interpret(observation)
+        else:
+            evidence.append(observation)
+    weights = [weigh(_correct(it, evidence, context) if isinstance(it, Report) else it) for it in evidence]
+    works = _combine(((it.works, it.text) for it in weights), Verdict(NO))
+    ended = _combine(((it.ended, it.text) for it in weights), Verdict(UNKNOWN, "nothing shows whether it has ended"))
+    return Judgement(sid, works, ended, any(weight.is_presence for weight in weights), evidence)
+
+
+def judge_end(observations: Observations) -> Verdict:
+    """Return whether all of a service has ended, by the observations after its stop or its kill."""
+    return judge("", observations).ended
+
+
+def _combine(contributions: Iterable[tuple[Truth | None, str]], default: Verdict) -> Verdict:
+    first: dict[Truth | None, str] = {}
+    for answer, text in contributions:
+        first.setdefault(answer, text)
+    for answer in (NO, UNKNOWN):
+        if answer in first:
+            return Verdict(answer, first[answer])
+    return Verdict(YES) if YES in first else default
+
+
+def _correct(report: Report, observations: Observations, context: Context) -> Report:
+    """Return the report that counts. These are the only cases in which better evidence replaces an agent's answer."""
+    kernel = [it for it in observations if isinstance(it, Processes | HeldResource)]
+    match report.state:
+        case "running" if HeldResource("", is_exact=True) in kernel:
+            # The agent may have reached the resource on another node, as IPv6addr does with a ping.
+            return Report("stopped", "the kernel does not have its resource")
+        case "silent" if context.was_just_stopped and kernel:
+            # The agent has just answered the stop. Otherwise a service whose monitor hangs could never leave its node.
+            return Report("stopped")
+        case "missing" if not context.was_started:
+            return Report("stopped", report.text)
+        case "failed" | "error" if context.lacks_prerequisites and not context.was_started and _is_clear(kernel):
+            # Many agents fail without the disk that has their configuration.
+            return Report("stopped", report.text)
+    return report
+
+
+def _is_clear(kernel: Observations) -> bool:
+    return judge_end(kernel).answer is YES
+
+
+class GroupJudgement(NamedTuple):
+    """The verdicts about all parts of a service, in start order. A service that is no group is its only part."""
+
+    parts: Sequence[Judgement]
+    position: int
+    """The index of the part that decides the state."""
+    running: tuple[str, ...]
+
+    @property
+    def decisive(self) -> Judgement:
+        return self.parts[self.position]
+
+    @property
+    def state(self) -> State:
+        """The state of the whole: running if all parts are that must, and stopped if all have ended."""
+        return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
+
+    def list_processless(self) -> list[str]:
+        """Return the parts that run without any process."""
+        return [part.sid for part in self.parts if Unmonitored() in part.observations]
+
+    def list_main_pids(self) -> list[int]:
+        """Return the processes whose exit makes the next probe due at once."""
+        observations = (it for part in self.parts for it in part.observations)
+        return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
+
+
+def judge_group(parts: Sequence[Judgement], detached: Collection[str] = ()) -> GroupJudgement:
+    """Return the state of a service from those of its parts, of which at least one is not ``detached``.
+
+    The service can run without its detached parts, but cannot have ended without them.
+    """
+    states = [part.state for part in parts]
+    running = tuple(part.sid for part, state in zip(parts, states, strict=True) if state == "running")
+    expected = "running" if running else "stopped"
+    counted = [number for number, part in enumerate(parts) if not (running and part.sid in detached)]
+    position = next((number for number in counted if states[number] != expected), counted[0])
+    return GroupJudgement(parts, position, running)
+
+
+def is_being_upgraded(
+    activity: PackageActivity,
+    software: Software,
+    find_packages: Callable[[tuple[str, ...]], frozenset[str]],
+    *,
+    was_started: bool,
+) -> bool:
+    """Whether the package manager is changing the service's software, or may have stopped the service.
+
+    A lock alone shows neither, because apt also holds it at its prompt. ``find_packages`` returns the owners of files.
+    """
+    if activity.may_wait_for_hacore:
+        return False
+    halted = list_halted(software.units) if was_started else []
+    if any(unit.has_job for unit in halted):  # hooks of apt, such as needrestart, restart units after dpkg has finished
+        return True
+    if not activity.unfinished:
+        return bool(halted) and activity.has_just_worked
+    if halted or not find_packages(software.programs).isdisjoint(activity.unfinished):
+        return True
+    # A package may control the unit of another one, as postgresql-15 does with that of postgresql-common.
+    return not find_packages(software.unit_files).isdisjoint({*activity.unfinished, *activity.dependencies})

@@ -1,0 +1,326 @@
+"""Operators' commands: the syntax check before they enter the queue, and their execution by the master.
+
+In a shutdown of the whole cluster, the master treats the services as disabled, in the reverse of their start order.
+Their configuration does not change, and a disabled service is not recovered. So when the shutdown ends, each service
+returns to its requested state on its node. The shutdown ends when hacore starts on any node, or by a command.
+
+A live move is cancelled by a note in its record. Its request stays the same, and ends only with the answer of the
+source's LRM, which may still be a success. The protocol allows any move to fail, so no table has a row for the note.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hacore.core.documents.schema import (
+    COMMANDS,
+    Command,
+    Commands,
+    check_node,
+    check_sid,
+    commands_of,
+    dump,
+    status_of,
+)
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import InvalidInputError
+from hacore.core.manager import disarm_steps
+from hacore.core.manager.placement.filters import APART
+from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.start_order import find_dependents, start_orders_of
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import Snapshot, Transact
+
+_STOPPABLE_STATES = frozenset({"started", "request_stop", "migrate", "relocate", "freeze"})
+
+
+def find_due_stops(round_state: RoundState) -> frozenset[str]:
+    """Return the services that a shutdown of the cluster stops now. A failed stop or a lost node delays no other.
+
+    A stop that has begun stays due; otherwise the service would start again while a later one is still being stopped.
+
+    Afterwards a service waits for its node as long as after a reboot, because machines take different times to boot.
+    """
+    records, observations = round_state.status.services, round_state.observations
+    if not round_state.status.shutdown:
+        awaited = observations.departed.intersection(round_state.status.awaited_nodes)
+        if not awaited:
+            return frozenset()
+        return frozenset(
+            sid
+            for sid, resource in round_state.resources.items()
+            if (record := records.get(sid))
+            and (resource.state, record.state) == ("started", "stopped")
+            and record.node in awaited
+        )
+    dependents = find_dependents(start_orders_of(round_state.snapshot))
+    pending = {
+        sid
+        for sid, record in records.items()
+        if record.state in _STOPPABLE_STATES and record.node in observations.online
+    }
+    waiting = {sid for sid in pending if not pending.isdisjoint(dependents.get(sid, ()))}
+    return frozenset(sid for sid, record in records.items() if sid not in waiting or record.state == "request_stop")
+
+
+def is_shutdown_requested(snapshot: Snapshot) -> bool:
+    """Whether the cluster is shut down once the master has processed all commands."""
+    texts = (command.text for command in commands_of(snapshot).queue)
+    queued = [text for text in texts if text in {"shutdown-cluster", "resume-cluster"}]
+    return queued[-1] == "shutdown-cluster" if queued else status_of(snapshot).shutdown
+
+
+def end_shutdown(unchecked: Snapshot) -> Transact | None:
+    """Return the transaction by which a node that starts ends a shutdown of the cluster; None if there is none."""
+    snapshot = leave_out_invalid(unchecked)
+    if not is_shutdown_requested(snapshot):
+        return None
+    queue = append(commands_of(snapshot), "resume-cluster")
+    return Transact({COMMANDS: unchecked[COMMANDS].revision}, {COMMANDS: dump(queue)})
+
+
+COMMAND_ARGUMENTS = {
+    "migrate": ("SID", "NODE"),
+    "relocate": ("SID", "NODE"),
+    "stop": ("SID", "SECONDS"),
+    "cancel-move": ("SID",),
+    "enable-node-maintenance": ("NODE",),
+    "disable-node-maintenance": ("NODE",),
+    "fence": ("NODE",),
+    "confirm-off": ("NODE", "REVISION"),
+    "disarm-ha": ("MODE",),
+    "arm-ha": (),
+    "shutdown-cluster": (),
+    "resume-cluster": (),
+}
+
+
+class CommandError(InvalidInputError):
+    """A command that is malformed or cannot be carried out; the message gives the reason."""
+
+
+def _check_seconds(argument: str) -> None:
+    if not argument.isdecimal():
+        raise CommandError(f"bad timeout '{argument}': write whole seconds")
+
+
+def _check_revision(argument: str) -> None:
+    if not argument.isdecimal():
+        raise CommandError(f"bad revision '{argument}': write the revision of the node's lock")
+
+
+def _check_mode(argument: str) -> None:
+    if argument not in {"freeze", "ignore"}:
+        raise CommandError(f"bad mode '{argument}': write freeze or ignore")
+
+
+_ARGUMENT_CHECKS: dict[str, Callable[[str], object]] = {
+    "SID": check_sid,
+    "NODE": check_node,
+    "SECONDS": _check_seconds,
+    "REVISION": _check_revision,
+    "MODE": _check_mode,
+}
+
+
+def parse_command(text: str) -> list[str]:
+    """Split a command into verb and arguments. Raises CommandError or InvalidNameError if it is malformed."""
+    verb, *arguments = text.split() or [""]
+    if verb not in COMMAND_ARGUMENTS:
+        raise CommandError(f"unknown command '{verb}'; known commands: {', '.join(COMMAND_ARGUMENTS)}")
+    kinds = COMMAND_ARGUMENTS[verb]
+    if len(arguments) != len(kinds):
+        raise CommandError(f"write: {' '.join((verb, *kinds))}")
+    for kind, argument in zip(kinds, arguments, strict=True):
+        _ARGUMENT_CHECKS[kind](argument)
+    return [verb, *arguments]
+
+
+def append(queue: Commands, text: str, queued_at_s: float | None = None) -> Commands:
+    """Return the queue with one more command. Raises the errors of :func:`parse_command`."""
+    words = parse_command(text)
+    last = queue.last_id + 1
+    return Commands(last, [*queue.queue, Command(last, " ".join(words), queued_at_s)])
+
+
+def drain(round_state: RoundState) -> None:
+    """Empty the queue: each command is executed, becomes pending for this round, or is refused."""
+    for command in round_state.commands.queue:
+        try:
+            _handle(round_state, command)
+        except ValueError as problem:
+            round_state.refuse(command, str(problem))
+    round_state.commands = Commands(round_state.commands.last_id, [])
+
+
+def refuse_unhandled(round_state: RoundState) -> None:
+    """Refuse the pending commands that no row has taken, because the state of the services does not allow them."""
+    for sid, command in round_state.pending.items():
+        round_state.leave_untaken(sid, command, _explain_refusal(round_state, sid, command))
+    round_state.pending.clear()
+    lost_nodes = {record.node for record in round_state.status.services.values() if record.state == "fence"}
+    for node, command in round_state.fence_commands.items():
+        if node in lost_nodes:
+            round_state.add_event("fencing_requested", node=node)
+        else:
+            round_state.refuse(command, f"no service is guarded on {node}, so fencing would change nothing")
+
+
+def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str:
+    record = round_state.status.services.get(sid)
+    if record is None:
+        return f"{sid} is not managed"
+    if command.is_move:
+        node = command.text.split()[2]
+        if rejections := round_state.placement.find_rejections(sid, [node], without=(APART,)):
+            return rejections[0].reason
+    if record.state == "migrate":
+        return f"{sid} is in state migrate; to end that move, run `hacore migrate {sid} --cancel`"
+    return f"{sid} is in state {record.state}"
+
+
+def _handle(round_state: RoundState, command: Command) -> None:
+    verb, *arguments = parse_command(command.text)
+    if verb in {"migrate", "relocate", "stop"}:
+        _handle_service_command(round_state, command, verb, *arguments)
+    elif verb == "cancel-move":
+        _cancel_move(round_state, arguments[0])
+    elif verb == "enable-node-maintenance":
+        _enable_maintenance(round_state, arguments[0])
+    elif verb == "disable-node-maintenance":
+        round_state.status.maintenance = [node for node in round_state.status.maintenance if node != arguments[0]]
+        round_state.invalidate_nodes()
+    elif verb == "fence":
+        _request_fencing(round_state, command, arguments[0])
+    elif verb == "confirm-off":
+        _confirm_off(round_state, *arguments)
+    elif verb in {"shutdown-cluster", "resume-cluster"}:
+        _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
+    else:
+        _handle_cluster_command(round_state, command)
+
+
+def _cancel_move(round_state: RoundState, sid: str) -> None:
+    """Cancel the live moves of the service and its companions, and the moves that were queued for them."""
+    if sid not in round_state.status.services:
+        raise CommandError(f"{sid} is not managed")
+    if round_state.status.services[sid].state == "relocate":
+        raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled")
+    for companion in round_state.rules.companions(sid):
+        if companion in round_state.pending and round_state.pending[companion].is_move:
+            round_state.refuse(round_state.pending.pop(companion), "an operator has cancelled the move")
+        round_state.cancel_move(companion, "an operator has requested that")
+
+
+def cancel_futile_moves(round_state: RoundState) -> None:
+    """Cancel the live moves whose target is lost, or whose service must stop."""
+    for sid, record in round_state.status.services.items():
+        if record.state != "migrate" or not round_state.is_managed(sid):
+            continue
+        must_stop = round_state.status.shutdown or round_state.resources[sid].state != "started"
+        if round_state.node_condition(record.target).lost:
+            round_state.cancel_move(sid, f"{record.target} has failed")
+        elif must_stop and not record.is_cold_move:
+            round_state.cancel_move(sid, "the service must stop")
+
+
+def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
+    """Begin or end a shutdown of the cluster."""
+    # A shutdown arms the cluster, because frozen services would neither stop nor return.
+    if is_requested and round_state.status.disarm is not None:
+        _handle_cluster_command(round_state, Command(command.id, "arm-ha"))
+    if is_requested != round_state.status.shutdown:
+        round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
+        round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.members)
+    round_state.status.shutdown = is_requested
+
+
+def forget_awaited_nodes(round_state: RoundState) -> None:
+    """Wait no longer for the nodes that have returned after a shutdown of the cluster, or are overdue."""
+    status, observations = round_state.status, round_state.observations
+    awaited = round_state.members.intersection(status.awaited_nodes)
+    status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
+
+
+def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:
+    """Consider the node lost in this round. Its services then wait until it is fenced, even if it is online."""
+    if node not in round_state.status.nodes:
+        raise CommandError(f"{node} is not a node of this cluster")
+    if round_state.status.disarm is not None:
+        raise CommandError("the cluster is disarmed")
+    round_state.fence_commands[node] = command
+    round_state.invalidate_nodes()
+
+
+def _confirm_off(round_state: RoundState, node: str, revision: str) -> None:
+    """Accept an operator's confirmation that a node is off.
+
+    Like a device's answer, it is valid only while the node's lock is as it was when the operator confirmed.
+    """
+    if node not in round_state.observations.lost:
+        raise CommandError(f"{node} was online a moment ago")
+    if round_state.snapshot[agent_lock_key(node)].revision != int(revision):
+        raise CommandError(f"{node} has been running since it was confirmed to be off")
+    if round_state.status.disarm is not None:
+        raise CommandError("the cluster is disarmed")
+    round_state.powered_off.add(node)
+    round_state.invalidate_nodes()
+
+
+def _handle_service_command(round_state: RoundState, command: Command, verb: str, sid: str, argument: str) -> None:
+    if sid not in round_state.status.services:
+        round_state.leave_untaken(sid, command, f"{sid} is not managed")
+    elif verb == "stop":
+        set_pending_command(round_state, sid, command)
+    elif round_state.node_state(argument) != "online":
+        raise CommandError(f"{argument} is not online")
+    elif round_state.status.services[sid].node == argument:
+        raise CommandError(f"{sid} is on {argument} already")
+    elif rejection := round_state.placement.find_certain_outage(
+        sid, argument, is_live=verb == "migrate" and round_state.can_move_live(sid)
+    ):
+        raise CommandError(rejection.reason)
+    else:
+        request_move(round_state, sid, command, argument)
+
+
+def _handle_cluster_command(round_state: RoundState, command: Command) -> None:
+    """Disarm or arm the cluster at once, so that later commands in the queue see the new state."""
+    round_state.disarm_command = command
+    disarm_steps.step(round_state)
+    if round_state.disarm_command is command:
+        round_state.disarm_command = None
+        state = round_state.status.disarm.state if round_state.status.disarm else "armed"
+        raise CommandError(f"the cluster is {state}")
+
+
+def set_pending_command(round_state: RoundState, sid: str, command: Command) -> None:
+    """Make this the pending command of the service; an earlier one is refused."""
+    if sid in round_state.pending:
+        round_state.leave_untaken(sid, round_state.pending[sid], f"another command to {sid} follows it")
+    round_state.pending[sid] = command
+
+
+def request_move(round_state: RoundState, sid: str, command: Command, node: str) -> None:
+    """Make a move of the service and its companions to a node pending.
+
+    Raises CommandError if a service that must be kept apart from this one uses the node.
+    """
+    if reason := APART.explain(round_state.placement, sid, node):
+        raise CommandError(reason)
+    for companion in round_state.placement.rules.companions(sid):
+        record = round_state.status.services.get(companion)
+        if record and record.node != node:
+            own_command = command if companion == sid else command.for_service(companion)
+            set_pending_command(round_state, companion, own_command)
+
+
+def _enable_maintenance(round_state: RoundState, node: str) -> None:
+    if refusal := round_state.explain_no_maintenance(node):
+        raise CommandError(refusal)
+    if node in round_state.status.maintenance:
+        return
+    if round_state.status.disarm is not None:
+        raise CommandError("the cluster is disarmed")
+    round_state.status.maintenance.append(node)
+    round_state.invalidate_nodes()

@@ -1,0 +1,97 @@
+"""Dependencies: a *dependent* stops and restarts with each service that it requires.
+
+The master follows the *run* of a required service, from a confirmed start until the service is known to have ended, or
+its stop is planned. A freeze, a live move, a lock or a silent node does not end a run. Some restarts need no request,
+as during an outage of the store, so the LRM also publishes each start.
+
+When a run ends, the dependents are noted in ``Status.dependent_stops``. For the service table, each is then requested
+to be stopped, until it is known to have ended. Afterwards it is started as usual, and that start waits for the required
+service. So a dependent keeps its node and its memory, and follows its companions. Its own stop ends its own run, which
+continues a chain.
+
+The LRM delays a planned stop until the dependents have ended: see :mod:`hacore.core.manager.start_order`.
+"""
+
+from __future__ import annotations
+
+from hacore.core.documents.checks import is_usable
+from hacore.core.documents.schema import NOT_RUNNING_STATES, ServiceRecord
+from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.start_order import STOPPING_STATES
+
+
+def note_dependent_stops(round_state: RoundState) -> None:
+    """Update the runs of required services, and the dependents that must stop. Examines no other services."""
+    status, required_by = round_state.status, round_state.rules.required_by
+    stops = {sid: cause for sid, cause in status.dependent_stops.items() if sid in required_by.get(cause, ())}
+    old_runs, status.required_runs = status.required_runs, {}
+    for required in sorted(filter(status.services.__contains__, required_by)):
+        for sid in _follow_run(round_state, required, old_runs.get(required)):
+            stops.setdefault(sid, required)
+    records = {sid: status.services[sid] for sid in sorted(stops) if sid in status.services}
+    ended = {sid for sid, record in records.items() if _has_ended(round_state, record)}
+    round_state.restarting = {sid for sid in ended & {*status.dependent_stops} if records[sid].state == "request_stop"}
+    status.dependent_stops = {sid: stops[sid] for sid in records if sid not in ended}
+
+
+def _follow_run(round_state: RoundState, required: str, known_start_ids: dict[str, str] | None) -> list[str]:
+    """Record the run of a required service, and return the dependents that must stop.
+
+    ``known_start_ids`` is its last entry in ``Status.required_runs``.
+    """
+    status = round_state.status
+    record = status.services[required]
+    lrm = round_state.lrm(record.node)
+    dependents = {sid: it for sid in round_state.rules.required_by[required] if (it := status.services.get(sid))}
+    adopted = [sid for sid, it in dependents.items() if it.state != "new" or it.arrived]
+    if _has_ended(round_state, record) or _is_stop_planned(round_state, required):
+        if known_start_ids is not None:
+            return adopted
+        # The rule is new, or the run was too short to be seen. A dependent that only waits for its start needs no stop.
+        return [sid for sid, it in dependents.items() if it.running or it.request_id in lrm.cleared.get(required, ())]
+    lrms = sorted(round_state.lrms.items())
+    start_ids = {node: it.start_ids[required] for node, it in lrms if required in it.start_ids}
+    if known_start_ids is None:
+        resource, health = round_state.resources.get(required), lrm.health.get(record.request_id, {})
+        if resource and _has_started(round_state, record) and is_usable(resource, health):
+            status.required_runs[required] = start_ids
+        return []
+    status.required_runs[required] = known_start_ids | start_ids
+    has_restarted = status.required_runs[required].get(record.node) != known_start_ids.get(record.node)
+    return adopted if has_restarted else []
+
+
+def _has_started(round_state: RoundState, record: ServiceRecord) -> bool:
+    return (record.state, round_state.lrm(record.node).results.get(record.request_id)) == ("started", "success")
+
+
+def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
+    """Whether there is evidence that the service does not run, even if its record has not followed yet."""
+    lrm = round_state.lrm(record.node)
+    answer = lrm.results.get(record.request_id)
+    if record.state == "started":
+        return answer in {"down", "failed"} or record.request_id in lrm.not_running
+    if record.state == "fence":
+        return record.node in round_state.fenced and not record.target
+    if record.needs_power_off and record.node in round_state.powered_off:
+        return True
+    if record.state in {*STOPPING_STATES, "freeze"}:
+        return answer == "success"
+    return record.state in NOT_RUNNING_STATES
+
+
+def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
+    """Whether the service's LRM is about to stop or restart it, or must keep a required member of it stopped."""
+    record = round_state.status.services[sid]
+    lrm = round_state.lrm(record.node)
+    if sid in lrm.busy:  # a lock delays the stop, perhaps for hours
+        return False
+    if record.state in STOPPING_STATES:
+        return record.request_id not in lrm.results
+    resource = round_state.resources.get(sid)
+    if resource and resource.is_partly_stopped and record.state == "started":
+        return True
+    wanted = round_state.admitted.get(sid) or resource
+    if wanted is None or lrm.versions.get(sid, 0) >= wanted.restart_version or not _has_started(round_state, record):
+        return False
+    return all(it.state == "passing" for it in round_state.placement.checks.of_service(sid, record.node).values())

@@ -1,0 +1,85 @@
+"""The disarm table's facts and actions, as functions of a round's state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from hacore.core.documents.schema import Disarm
+from hacore.core.manager.round_state import Event, RoundState
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.table import Action, Fact
+from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
+from hacore.core.protocol.tables import disarm_table as table
+
+_UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
+
+
+def _command_verb(round_state: RoundState) -> str:
+    return round_state.disarm_command.text.split()[0] if round_state.disarm_command else ""
+
+
+def _has_released(round_state: RoundState, node: str) -> bool:
+    return (
+        round_state.lrm(node).mode == "disarm"
+        and not Lock.from_document(round_state.snapshot[agent_lock_key(node)]).owner
+    )
+
+
+FACTS: dict[Fact, Callable[[RoundState], bool]] = {
+    table.DISARM_COMMAND: lambda round_state: _command_verb(round_state) == "disarm-ha",
+    table.ARM_COMMAND: lambda round_state: _command_verb(round_state) == "arm-ha",
+    table.MOVE_OR_RECOVERY_PENDING: lambda round_state: any(
+        record.state in _UNSETTLED_STATES for record in round_state.status.services.values()
+    ),
+    table.ALL_RELEASED: lambda round_state: (
+        bool(round_state.observations.online)
+        and all(_has_released(round_state, node) for node in round_state.observations.online)
+    ),
+    SERVICES_MAY_HAVE_MOVED: lambda round_state: round_state.status.is_handed_over(),
+}
+
+
+def _set_request(round_state: RoundState) -> None:
+    if round_state.disarm_command:
+        round_state.status.disarm = Disarm(round_state.disarm_command.text.split()[1], "armed")
+    round_state.disarm_command = None
+
+
+def _drop_request(round_state: RoundState) -> None:
+    was_disarmed = round_state.status.disarm is not None and round_state.status.disarm.state == "disarmed"
+    round_state.status.disarm = round_state.disarm_command = None
+    round_state.events.append(Event("rearmed" if was_disarmed else "disarm_withdrawn", {}, after_round=True))
+
+
+def _adopt_configured_nodes(round_state: RoundState) -> None:
+    for sid, record in round_state.status.services.items():
+        if sid in round_state.resources:
+            round_state.set_record(sid, replace(record, node=round_state.resources[sid].node))
+
+
+ACTIONS: dict[Action, Callable[[RoundState], None]] = {
+    table.SET_REQUEST: _set_request,
+    table.DROP_REQUEST: _drop_request,
+    table.ADOPT_CONFIGURED_NODES: _adopt_configured_nodes,
+}
+
+
+def step(round_state: RoundState) -> None:
+    """Take steps through the disarm table until the state no longer changes."""
+    compiled = round_state.tables["disarm"]
+    while True:
+        old = round_state.status.disarm.state if round_state.status.disarm else "armed"
+        match = compiled.find(old, round_state)
+        row = match.row
+        if row.target != old:
+            round_state.add_decision(match, "")
+        for action in row.do:
+            compiled.actions[action](round_state)
+        if round_state.status.disarm:
+            round_state.status.disarm.state = row.target
+        if row.target == old:
+            return
+        if row.target == "disarmed":
+            round_state.add_event("disarmed")

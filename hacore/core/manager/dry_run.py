@@ -1,0 +1,569 @@
+"""What the master would do with a change: its plan, the nodes of new services, and the changes that it holds back.
+
+A plan runs the master's rounds on a copy of the documents, with LRMs that always succeed. A node check passes where it
+has no report. First the rounds run until nothing changes any more. Then the change is made, and what follows from it is
+the plan. Automatic rebalancing is left out, because it depends on loads that will have changed by the time it happens.
+
+Commands refuse a change before they write it, if the master would hold it back. The daemons do not depend on these
+refusals: see :mod:`hacore.core.manager.admission`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from msgspec.structs import replace as changed
+
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
+from hacore.core.documents.rules import CompiledRules, compile_rules, find_newly_ignored, rules_of
+from hacore.core.documents.schema import (
+    RESOURCES,
+    SETTINGS,
+    UNREADABLE,
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    Status,
+    dump,
+    lrm_key,
+    lrm_of,
+    members_of,
+    resources_of,
+    settings_of,
+    started_version,
+    status_of,
+)
+from hacore.core.documents.service_facts import Describer, collect_named_facts
+from hacore.core.errors import RefusedError
+from hacore.core.evidence.reset_forecast import ResetForecast, forecast_reset
+from hacore.core.manager.admission import Holdings
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.node_checks import assume_passing
+from hacore.core.manager.placement.capacity import find_occupied
+from hacore.core.manager.placement.filters import (
+    APART,
+    MOVE_FILTERS,
+    NODE_CHECK,
+    REPLICA,
+    ROOM,
+    STRICT_RULE,
+    NodeFilter,
+    Rejection,
+    describe_rejections,
+    get_reason,
+)
+from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.round import decide
+from hacore.core.manager.round_state import Event, NodeObservations, RoundState
+from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.requests import JSON, Document, Snapshot
+
+
+def read_memory(snapshot: Snapshot) -> dict[str, tuple[int | None, int]]:
+    """Return the limit of each node, and the memory of the started services on it. Raises DocumentError."""
+    view = RoundState.from_snapshot("", snapshot, NodeObservations())
+    budget, used = view.budget, Counter[str]()
+    for sid in budget.wanted & view.status.services.keys():
+        if (record := view.status.services[sid]).state != "request_stop":
+            used.update(dict.fromkeys(find_occupied(record), budget.memory[sid]))
+    return {node: (budget.limits.get(node), used[node]) for node in view.lrms}
+
+
+def find_blocked_services(snapshot: Snapshot) -> dict[str, list[Rejection]]:
+    """Return the services that need a node and have no candidate, each with the filters' reasons.
+
+    Such a service waits for its start or its recovery, or should leave its node. Raises DocumentError.
+    """
+    view = RoundState.from_snapshot("", snapshot, NodeObservations())
+    placement, blocked = view.placement, {}
+    for sid, record in sorted(view.status.services.items()):
+        is_reachable = view.node_state(record.node) in {"online", "maintenance"}
+        must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
+        needs_node = must_leave or record.state in {"recovery", "request_start"}
+        if not needs_node:
+            continue
+        rejections = placement.find_rejections(sid, placement.online, also=MOVE_FILTERS if must_leave else ())
+        if placement.online.difference(*(rejection.nodes for rejection in rejections)):
+            continue
+        blocked[sid] = rejections
+        starts_in_place = record.state == "request_start" and not placement.available_nodes(sid)
+        if starts_in_place and (shortage := ROOM.explain(placement, sid, record.node)):
+            blocked[sid].append(Rejection(ROOM, frozenset({record.node}), shortage))
+    return blocked
+
+
+def _select_reasons(blocked: Mapping[str, list[Rejection]], *filters: NodeFilter) -> dict[str, str]:
+    """Return the reasons of these filters as one text, for each service for which they have rejected a node."""
+    selected = {sid: [it for it in rejections if it.filter in filters] for sid, rejections in blocked.items()}
+    return {sid: describe_rejections(rejections) for sid, rejections in selected.items() if rejections}
+
+
+def find_shortages(snapshot: Snapshot) -> dict[str, str]:
+    """Return the services that cannot start or leave their node for lack of room, and why. Raises DocumentError."""
+    return _select_reasons(find_blocked_services(snapshot), ROOM)
+
+
+def find_move_rejection(snapshot: Snapshot, sid: str, node: str, *, is_live: bool = False) -> Rejection | None:
+    """Return why the master would refuse to move the service to the node; None if only the master can decide that."""
+    placement = RoundState.from_snapshot("", snapshot, NodeObservations()).placement
+    # Queued commands may change which services are there, and the reports of an offline node are outdated.
+    undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
+    rejections = placement.find_rejections(sid, [node], without=undecided)
+    return rejections[0] if rejections else placement.find_certain_outage(sid, node, is_live=is_live)
+
+
+def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
+    """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
+    view = RoundState.from_snapshot("", snapshot, NodeObservations())
+    return {sid: text for sid in view.status.services if (text := _describe_held_start(view, sid))}
+
+
+def _describe_held_start(view: RoundState, sid: str) -> str:
+    placement, record = view.placement, view.status.services[sid]
+    if wait := placement.checks.explain_replica_wait(sid, view.status):
+        return wait
+    if not view.rules.checks_of(sid):
+        return ""
+    if record.state == "recovery":
+        failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
+    else:
+        failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
+    if not failure:
+        return ""
+    is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
+    if record.state == "recovery" or (record.state == "started" and is_held):
+        return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
+    if record.running and started_version(view.snapshot, sid, record.node) < placement.resource(sid).restart_version:
+        return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
+    return ""
+
+
+MAX_DECISIONS, MAX_ROUNDS = 200, 20
+"""Limits: decisions per round, and rounds until nothing changes. Beyond them the simulation is stopped."""
+_ANSWERED_STATES = frozenset({"new", "started", "request_stop", "migrate", "relocate", "request_start_balance"})
+"""States in which the LRM answers the request of a record."""
+
+_UNRECOVERED_STATES = frozenset({"new", "freeze", "error"})
+"""States that a service may keep when its node is lost."""
+
+
+@dataclass(frozen=True)
+class Plan:
+    """The effects of a change."""
+
+    events: tuple[Event, ...]
+    """The events that the master would report, in order."""
+    unplaced: Mapping[str, str]
+    """Services that would be left without a suitable node, and the node on which each was before."""
+    stranded: Mapping[str, str]
+    """Services that would stay on a node in maintenance, or would not be recovered from a lost one, and why."""
+    nodes: Mapping[str, str]
+    """The node of each service at the end."""
+    infeasible: Mapping[str, list[str]]
+    """Rules that could not be followed, by id, and the reasons."""
+    converged: bool
+    """Whether the cluster reaches a state in which nothing changes any more."""
+    resets: Mapping[str, ResetForecast]
+    """What an isolation does to the nodes that fail, and afterwards to the nodes on which services start."""
+    warnings: tuple[str, ...] = ()
+    """What the documents do not show: that the store needs the node."""
+    shortages: Mapping[str, str] = field(default_factory=dict)
+    """By service: how much memory it would lack at the end."""
+    failed_checks: Mapping[str, str] = field(default_factory=dict)
+    """By unplaced service: the node checks that do not pass on the remaining nodes."""
+    doubtful_starts: Mapping[str, str] = field(default_factory=dict)
+    """By service: what its new node has reported to lack."""
+    reasons: Mapping[str, str] = field(default_factory=dict)
+    """By unplaced service: why each remaining node cannot take it."""
+    waiting: Mapping[str, str] = field(default_factory=dict)
+    """By service that would be down because it requires another one: which one."""
+    not_apart: Mapping[str, str] = field(default_factory=dict)
+    """By service: the others with which it would share a node, although they are kept apart if possible."""
+
+    @property
+    def refused_commands(self) -> list[Mapping[str, JSON]]:
+        return [event.fields for event in self.events if event.kind == "command_refused"]
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether no command would be refused, and no service would be unplaced or stranded."""
+        return not (self.refused_commands or self.unplaced or self.stranded)
+
+
+def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
+    """Return a snapshot in which these documents are replaced."""
+    revision = snapshot.revision + 1
+    written = {key: Document(value, revision) for key, value in values.items()}
+    return Snapshot({**snapshot.documents, **written}, revision)
+
+
+def settle(snapshot: Snapshot, describe: Describer) -> Snapshot:
+    """Return the documents as they are when the work in progress is done, with rebalancing turned off."""
+    start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
+    return _run_until_idle(start, frozenset(), describe)[0]
+
+
+def plan(
+    snapshot: Snapshot,
+    change: Callable[[Snapshot], Snapshot],
+    failed_nodes: Collection[str] = (),
+    *,
+    describe: Describer,
+) -> Plan:
+    """Return the effects of applying ``change`` to the documents while ``failed_nodes`` fail.
+
+    Raises DocumentError if a document is malformed, and the errors of ``change``.
+    """
+    before = settle(snapshot, describe)
+    on_failed_nodes = {sid for sid, record in status_of(before).services.items() if record.node in failed_nodes}
+    stranded_before = _find_stranded(before).keys() - on_failed_nodes
+    after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes), describe)
+    if converged and status_of(after).failures:
+        unrelated = find_delayed_returns(before).keys() - {event.fields.get("sid") for event in events}
+        after, later, converged = _run_until_idle(after, frozenset(failed_nodes), describe, after_delays=True)
+        events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
+    records = status_of(after).services
+    starts = sorted(_list_started(after) - _list_started(before))
+    affected = {node for _, node in starts}
+    affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
+    unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
+    blocked = find_blocked_services(after)
+    homeless = {sid: rejections for sid, rejections in blocked.items() if sid in unplaced}
+    stranded = {sid: reason for sid, reason in _find_stranded(after).items() if sid not in stranded_before}
+    return Plan(
+        events,
+        unplaced,
+        stranded | _find_futile_recoveries(after, events),
+        {sid: record.node for sid, record in sorted(records.items())},
+        compile_rules(rules_of(after), members_of(after)).infeasible,
+        converged,
+        {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
+        shortages=_select_reasons(blocked, ROOM),
+        waiting=dict(sorted(_find_waiting(after).items() - _find_waiting(before).items())),
+        not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
+        failed_checks=_select_reasons(homeless, REPLICA, NODE_CHECK),
+        reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
+        doubtful_starts={
+            sid: describe_doubtful_start(node, lack)
+            for sid, node in starts
+            if (lack := PREREQUISITES_REPORT.read(after, node).get(sid))
+        },
+    )
+
+
+def _find_waiting(snapshot: Snapshot) -> dict[str, str]:
+    return _find_unmet_requirements(status_of(snapshot), compile_rules(rules_of(snapshot), members_of(snapshot)))
+
+
+def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, str]:
+    """Return the dependents whose start waits, and for which service."""
+    records = status.services
+    return {
+        sid: f"requires {required}, which does not run"
+        for required, dependents in rules.required_by.items()
+        if not (required in status.required_runs and required in records and records[required].running)
+        for sid in dependents
+        if sid in records and records[sid].state == "started" and not records[sid].running
+    }
+
+
+def find_shared_nodes(snapshot: Snapshot) -> dict[str, str]:
+    """Return the running services that have an unwanted neighbor, and which. Raises DocumentError."""
+    if not compile_rules(rules_of(snapshot), members_of(snapshot)).unwanted_neighbors:
+        return {}
+    view, shared = RoundState.from_snapshot("", snapshot, NodeObservations()), {}
+    for sid in filter(view.placement.is_running, view.rules.affected_services):
+        node = view.status.services[sid].node
+        leaders = view.placement.find_unwanted_neighbors(sid, node)
+        if others := [
+            it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
+        ]:
+            shared[sid] = f"shares {node} with {', '.join(others)}, although they are kept apart if possible"
+    return shared
+
+
+def _find_futile_recoveries(after: Snapshot, events: Collection[Event]) -> dict[str, str]:
+    """Return the recovered services that their new LRM would not start, and why."""
+    placement, futile = RoundState.from_snapshot("", after, NodeObservations()).placement, {}
+    recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
+    for sid, node in sorted(it for it in _list_started(after) if it[0] in recovered):
+        failure = placement.checks.expected_failures.get(sid, {}).get(node)
+        reason = failure.reason if failure and failure.is_certain else placement.explain_blocked_start(sid)
+        if reason:
+            futile[sid] = f"cannot start on {node}: {reason}"
+    return futile
+
+
+def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:
+    return {(sid, record.node) for sid, record in status_of(snapshot).services.items() if record.state == "started"}
+
+
+def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
+    """Return the services that wait to return to a node that has failed recently, and that node."""
+    status = status_of(snapshot)
+    if not status.failures:
+        return {}
+    observations = NodeObservations(overcome_failures=status.node_failures())
+    view = RoundState.from_snapshot("", snapshot, observations)
+    returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
+    better = {
+        sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
+        for sid, record in status.services.items()
+        if record.state == "started" and sid in view.resources
+    }
+    return {sid: node for sid, node in better.items() if node in status.failures and node != status.services[sid].node}
+
+
+def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
+    """Find the services that stay on a node which they should leave, and explain why."""
+    status, stranded, blocked = status_of(snapshot), dict[str, str](), find_blocked_services(snapshot)
+    for sid, record in sorted(status.services.items()):
+        state = status.nodes.get(record.node, "unknown")
+        rejections = blocked.get(sid, [])
+        lacks_room = bool(get_reason(rejections, ROOM))
+        if record.state == "request_start" and lacks_room:
+            stranded[sid] = f"cannot start: {describe_rejections(rejections)}"
+        elif record.state == "started" and (lacks_room or state == "maintenance"):
+            stranded[sid] = f"cannot leave {record.node}: {describe_rejections(rejections)}"
+        elif record.state == "error" and state == "maintenance":
+            stranded[sid] = f"cannot leave {record.node}, because its state is error"
+        elif record.state in _UNRECOVERED_STATES and state not in {"online", "maintenance"}:
+            stranded[sid] = f"is not recovered from {record.node}, because its state is {record.state}"
+    return stranded
+
+
+def simulate_round(
+    own_node: str,
+    snapshot: Snapshot,
+    observations: NodeObservations,
+    cache: DecisionCache | None = None,
+    *,
+    describe: Describer,
+) -> tuple[Snapshot, tuple[Event, ...]]:
+    """Run one round of the master; return the documents after it, and the events that the master reports.
+
+    The master decides, writes, takes a lock for fencing, and decides again until there is nothing left to write. Raises
+    RuntimeError if that does not happen within MAX_DECISIONS.
+    """
+    events: list[Event] = []
+    cache = cache or DecisionCache()
+    for _ in range(MAX_DECISIONS):
+        decision = decide(own_node, snapshot, observations, cache=cache, facts=cache.facts(snapshot, describe))
+        writes = dict(decision.writes)
+        if decision.node_to_fence:
+            key = agent_lock_key(decision.node_to_fence)
+            writes[key] = Lock.from_document(snapshot[key]).acquire(FENCING_OWNER, 0.0).to_document()
+        if not writes:
+            return snapshot, tuple(events)
+        events += decision.events
+        snapshot, observations = with_documents(snapshot, writes), replace(observations, repeated=True)
+    raise RuntimeError(f"the master still writes after {MAX_DECISIONS} decisions")
+
+
+def _run_until_idle(
+    snapshot: Snapshot, failed_nodes: frozenset[str], describe: Describer, *, after_delays: bool = False
+) -> tuple[Snapshot, tuple[Event, ...], bool]:
+    """Run rounds until nothing changes any more; return the documents, the events, and whether that was reached.
+
+    ``after_delays``: nodes that have failed recently are no longer avoided.
+    """
+    events: list[Event] = []
+    cache, snapshot = DecisionCache(), with_documents(snapshot, assume_passing(snapshot))
+    rules = cache.rules(snapshot, frozenset(members_of(snapshot)))
+    delayed: list[Event] = []
+    for _ in range(MAX_ROUNDS + 2 * len(rules.required_by)):  # each link of a chain stops, and starts
+        status = status_of(snapshot)
+        observations = _observe_nodes(snapshot, status, failed_nodes)
+        if after_delays:
+            observations = replace(observations, overcome_failures=status.node_failures())
+        if not observations.online:
+            return snapshot, tuple(events), True  # without a master nothing changes
+        master = status.master if status.master in observations.online else min(observations.online)
+        written, round_events = simulate_round(master, snapshot, observations, cache, describe=describe)
+        waiting = _find_unmet_requirements(cache.status(written), rules)
+        due, delayed = _delay_starts(round_events, delayed, waiting)
+        events += due
+        answered = _answer_requests(written, observations.online, rules, waiting)
+        if answered is snapshot:
+            return snapshot, tuple(events), True
+        snapshot = answered
+    return snapshot, tuple(events), False
+
+
+def _delay_starts(
+    new: Sequence[Event], delayed: list[Event], waiting: Collection[str]
+) -> tuple[list[Event], list[Event]]:
+    """Return the events that take effect now, and the starts that still wait. Drops obsolete starts."""
+    changed_since = {event.fields["sid"] for event in new if event.kind == "service_state"}
+    events = [*new, *(event for event in delayed if event.fields["sid"] not in changed_since)]
+    starts = [it for it in events if it.fields.get("to") == "started" and it.fields.get("sid") in waiting]
+    return [event for event in events if event not in starts], starts
+
+
+def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[str]) -> NodeObservations:
+    """Keep online and offline nodes as they are, except for ``failed_nodes``; new members are assumed to be online."""
+    members = set(members_of(snapshot))
+    nodes = members | set(status.nodes)
+    online_before = {node for node in members if status.nodes.get(node, "online") in {"online", "maintenance"}}
+    online = frozenset(online_before - failed_nodes)
+    return NodeObservations(
+        online=online, lost=frozenset(nodes - online), overdue=failed_nodes, expired=frozenset(nodes - online)
+    )
+
+
+def _answer_requests(
+    snapshot: Snapshot, online: Collection[str], rules: CompiledRules, waiting: Collection[str]
+) -> Snapshot:
+    """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
+    service runs, unless it was already found. The starts of ``waiting`` get no answer."""
+    status = status_of(snapshot)
+    resources = resources_of(snapshot) if rules.required_by else {}
+    versions = {sid: it.restart_version for sid, it in resources.items() if sid in rules.required_by}
+    published: dict[str, JSON] = {}
+    unstarted = {
+        record.request_id for record in status.services.values() if record.state == "new" and not record.arrived
+    }
+    for node in online:
+        old = lrm_of(snapshot, node)
+        request_ids = {
+            record.request_id
+            for sid, record in status.services.items()
+            if record.node == node and record.state in _ANSWERED_STATES and sid not in waiting
+        }
+        mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
+        new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results}, versions)
+        new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
+        if new != old:
+            published[lrm_key(node)] = dump(new)
+        found = PRESENCE_REPORT.read(snapshot, node)
+        new_services = {
+            record.request_id for record in status.services.values() if record.state == "new" and record.node != node
+        }
+        if not new_services <= found.keys():
+            published[PRESENCE_REPORT.key(node)] = {**dict.fromkeys(new_services, "absent"), **found}
+    return with_documents(snapshot, published) if published else snapshot
+
+
+def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> dict[str, Resource]:
+    """Return all services, each with a node: where it is "", the one on which the master would start the service.
+
+    Raises RefusedError if the cluster has no nodes.
+    """
+    members, status = members_of(snapshot), status_of(snapshot)
+    # A service that was removed just now still has its record, and may run there.
+    nodes = {sid: service.node for sid, service in services.items() if service.node}
+    nodes = {sid: record.node for sid, record in status.services.items() if sid in services} | nodes
+    if services.keys() - nodes.keys() and not members:
+        raise RefusedError("the cluster has no nodes; run `hacore member add NODE`")
+    usable = [node for node in members if status.nodes.get(node, "online") == "online"] or members
+    rules = compile_rules(rules_of(snapshot), members)
+    snapshot = with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)})
+    cache = DecisionCache()
+    budget = cache.budget(snapshot, rules)
+    states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
+    records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}
+    status = changed(status, nodes=dict.fromkeys(usable, "online"), services=records)
+    placement = cache.placement(snapshot, rules, status, frozenset())
+
+    def order(sid: str) -> tuple[object, ...]:
+        # Among equals, services with few allowed nodes choose first: others may have to keep apart from them.
+        return budget.rank(sid).negated_priority, len(placement.allowed_nodes(sid)), budget.rank(sid), sid
+
+    for sid in sorted(services.keys() - nodes.keys(), key=order):
+        allowed = [node for node in (*usable, *members) if rules.allows(sid, node)] or usable
+        nodes[sid] = choose_node("best", sid, ServiceRecord("new", "", ""), placement) or allowed[0]
+        placement.set_record(sid, ServiceRecord(states[sid], nodes[sid], ""))
+    return {sid: changed(service, node=nodes[sid]) for sid, service in services.items()}
+
+
+UNSTABLE_STATES = frozenset(
+    {"fence", "recovery", "freeze", "migrate", "relocate", "request_start_balance", "request_stop"}
+)
+"""States in which a service is moved or stopped, or in which it is unknown where it runs."""
+
+
+def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None:
+    """Raise RefusedError if a rule forbids replacing the documents. Both are without invalid parts."""
+    old, new = _list_managed(before), _list_managed(after)
+    for node in sorted({*members_of(before)} - {*members_of(after)}):
+        check_node_can_leave(before, node)
+    for sid in sorted(old.keys() - new.keys()):
+        check_stable(before, sid)
+    for sid in sorted(old.keys() & new.keys()):
+        if old[sid].node != new[sid].node:
+            _check_node_can_change(before, sid, new[sid].node)
+    conflicts = find_conflicts(after, describe)
+    for sid, resource in sorted(new.items()):
+        if sid in old and old[sid].config == resource.config:
+            continue
+        instances = describe(sid, resource.config).instances
+        if twice := next((instance for instance in instances if instances.count(instance) > 1), ""):
+            raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
+        if sid in conflicts:
+            raise RefusedError(f"{sid} is refused, because {conflicts[sid]}")
+
+
+def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
+    """Return the services that are configured to use what another one holds, and what to do about each.
+
+    A configuration that no master has examined yet counts as admitted.
+    """
+    facts, names = collect_named_facts(snapshot, describe)
+    managed, status = _list_managed(snapshot), status_of(snapshot)
+    holders = (sid for sid, record in status.services.items() if sid in managed or record.state == UNREADABLE)
+    holdings = Holdings(facts, holders)
+    for sid in managed.keys() - status.held_back.keys():
+        holdings.add(sid, facts[sid].wanted_uses)
+
+    def explain(holder: str, use: int) -> str:
+        if use in facts[holder].wanted_uses or holder in status.held_back:
+            advice = "if both need it, run it outside hacore on every node, with a node check"
+            return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
+        return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
+
+    return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}
+
+
+def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:
+    return {sid: resource for sid, resource in resources_of(snapshot).items() if resource.state != "ignored"}
+
+
+def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] = UNSTABLE_STATES) -> None:
+    """Raise RefusedError while it is unknown where the service runs, or whether its node guards it."""
+    record = status_of(snapshot).services.get(sid)
+    if record and record.state in unstable_states:
+        raise RefusedError(f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)")
+
+
+def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
+    status = status_of(snapshot)
+    record = status.services.get(sid)
+    is_moved_by_hand = status.disarm is not None and status.disarm.mode == "ignore"
+    if record and record.state != "stopped" and record.node != node and not is_moved_by_hand:
+        raise RefusedError(f"{sid} may be running on {record.node}; run `hacore relocate {sid} {node}`")
+
+
+def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
+    """Raise RefusedError while the node has services, hacore runs there, or a rule needs the node."""
+    status = status_of(snapshot)
+    records, state = status.services, status.nodes.get(node)
+    here = {sid for sid, resource in resources_of(snapshot).items() if resource.node == node}
+    here |= {sid for sid, record in records.items() if node in {record.node, record.target}}
+    if here:
+        states = {records[sid].state for sid in here & records.keys()}
+        if state == "online" and "started" in states:  # a maintenance moves no other services
+            advice = f"node-maintenance enable {node}"
+        else:
+            advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
+        raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
+    if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
+        raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
+    rules, members = rules_of(snapshot), members_of(snapshot)
+    ignored = find_newly_ignored(compile_rules(rules, members), compile_rules(rules, {*members} - {node}))
+    for id_, reasons in ignored.items():
+        raise RefusedError(
+            f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "
+            f"run `hacore rules remove {id_}`"
+        )

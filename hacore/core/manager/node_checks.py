@@ -1,0 +1,155 @@
+"""Node checks: a service runs only where its checks pass. Each LRM runs all checks, and publishes ``checks/<node>``.
+
+Nodes notice at different times that a shared gateway has failed, or has returned. So one node's failure and another's
+success may be the same fault, and a service leaves its node A for B only on evidence in this order:
+
+1. A reports that the check is failing, with an id for this failure.
+2. B reads that, then passes the check, and lists the id in ``passed_after``.
+3. A reads that, then fails again, and lists B in ``failed_after``. A must also have failed ``retries`` times in a row
+   since B reports the check as passing.
+
+No clocks are compared, and a node that has died confirms nothing. The protocol allows placement to choose any node, and
+any start to be late, so no table has a row for node checks.
+
+A node without a current replica of a service's data is avoided in the same way, but no service leaves it for that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from hacore.core.documents.node_reports import (
+    CHECKS_REPORT,
+    PREREQUISITES_REPORT,
+    Lack,
+    advise_acceptance,
+    describe_defects,
+    describe_outdated_replica,
+    read_current,
+)
+from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
+from hacore.core.documents.schema import CheckReport, NodeFailure, Status, dump, members_of, status_summary_of
+from hacore.core.manager.node_lifecycle import is_from_this_boot
+from hacore.core.protocol.requests import JSON, Snapshot
+
+NO_REPORT = CheckReport("pending")
+
+
+def check_reports_of(snapshot: Snapshot, node: str) -> Mapping[str, CheckReport]:
+    """The node's reports by check, unless they are from before its last boot. Raises DocumentError."""
+    is_current = is_from_this_boot(snapshot, CHECKS_REPORT.key(node), node)
+    return CHECKS_REPORT.read(snapshot, node) if is_current else {}
+
+
+def failure_of_check(name: str) -> str:
+    """Return what stands for a check in ``NodeFailure.sid``."""
+    return f"check {name}"
+
+
+class ExpectedFailure(NamedTuple):
+    """Why a start on a node would fail, according to that node."""
+
+    reason: str
+    is_certain: bool
+    """False if the report is from an earlier boot, or if a part or a companion could provide what is missing."""
+
+
+def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[str, dict[str, ExpectedFailure]]:
+    """Return the lacks by service and node, except those that a part or a companion usually provides."""
+    failures: dict[str, dict[str, ExpectedFailure]] = {}
+    for node in members_of(snapshot):
+        is_current = is_from_this_boot(snapshot, PREREQUISITES_REPORT.key(node), node)
+        for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
+            if not isinstance(lack, Lack):
+                continue
+            has_provider = lack.has_earlier_parts or len(rules.companions(sid)) > 1
+            if lack.is_per_node or not has_provider:
+                failures.setdefault(sid, {})[node] = ExpectedFailure(lack.reason, is_current and not has_provider)
+    return failures
+
+
+@dataclass(frozen=True)
+class CheckReports:
+    """The reports of all nodes on the checks in force."""
+
+    rules: CompiledRules
+    by_check: Mapping[str, Mapping[str, CheckReport]]
+    """By check and node."""
+    replicas: Mapping[str, Mapping[str, list[str] | None]] = field(default_factory=dict)
+    """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
+    defects: Mapping[str, str] = field(default_factory=dict)
+    """By node: why it cannot run any service."""
+    expected_failures: Mapping[str, Mapping[str, ExpectedFailure]] = field(default_factory=dict)
+    """By service and node."""
+
+    def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:
+        """The node's reports on the checks that the service needs."""
+        return {name: self.by_check[name].get(node, NO_REPORT) for name in self.rules.checks_of(sid)}
+
+    def explain_replica_wait(self, sid: str, status: Status) -> str:
+        """Return for which node a recovery waits, because no online node has the service's data; else ""."""
+        if sid not in status.services or status.services[sid].state != "recovery":
+            return ""
+        for name, current in self.replicas.get(sid, {}).items():
+            if current == []:
+                return f"{sid} cannot start: {describe_outdated_replica(name, current, '')}"
+            if current and {*current}.isdisjoint(status.online_nodes()):
+                wait = (
+                    f"{sid} starts when {' or '.join(current)} is online, because no other node has a current replica"
+                )
+                return f"{wait} of {name}; if that data is lost for good, run `{advise_acceptance(name)}`"
+        return ""
+
+    def find_failed(self, sid: str, node: str) -> dict[str, CheckReport]:
+        """The checks because of which the service should leave. One that cannot be run moves no running service."""
+        return {
+            name: report
+            for name, report in self.of_service(sid, node).items()
+            if report.state == "failing" or (report.state == "unknown" and sid in report.held)
+        }
+
+    def lacks_evidence(self, sid: str, node: str, targets: frozenset[str]) -> bool:
+        """Whether a check fails on the service's node, and may be failing on one of the targets, too."""
+        failed = self.find_failed(sid, node).values()
+        return bool(failed) and not targets <= {other for report in failed for other in report.failed_after}
+
+    def find_failures(self, nodes: frozenset[str]) -> frozenset[NodeFailure]:
+        """The checks that are failing on these nodes."""
+        return frozenset(
+            NodeFailure(node, failure_of_check(name))
+            for name, reports in self.by_check.items()
+            for node in nodes
+            if reports.get(node, NO_REPORT).state == "failing"
+        )
+
+
+NO_CHECKS = CheckReports(NO_RULES, {})
+
+
+def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> CheckReports:
+    """Return the reports of all members, by default for the snapshot's rules. Raises DocumentError."""
+    rules = rules or compile_rules(rules_of(snapshot), members_of(snapshot))
+    replicas: dict[str, dict[str, list[str] | None]] = {}
+    for user, names in status_summary_of(snapshot).replicas.items():
+        for sid in rules.companions(user):
+            replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
+    defects = {node: text for node in members_of(snapshot) if (text := describe_defects(snapshot, node))}
+    failures = _read_expected_failures(snapshot, rules)
+    if not (rules.checks or replicas or defects or failures):
+        return NO_CHECKS
+    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
+    return CheckReports(rules, by_check, replicas, defects, failures)
+
+
+def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
+    """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
+    passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
+    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    return {
+        CHECKS_REPORT.key(node): dump({**passing, **own})
+        for node, own in reports.items()
+        if passing.keys() - own.keys()
+    }

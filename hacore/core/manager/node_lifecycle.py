@@ -1,0 +1,404 @@
+"""When a node may start or restart: its update, a change of its timing, and the registration of its machine.
+
+The checks before, during and after a package update are here; :mod:`hacore.admin.api.update` performs the update.
+
+A node changes its timing by restarting its daemons, as for an update, so its watchdog is closed at that moment. Each
+lock names its owner's lifetime, and no CRM takes it sooner. So every mix of timings is *safe*, as the proof shows.
+
+But a node with short timeouts would consider a node with long rounds lost. Such timings are joined by a *bridge*, which
+has the shorter rounds and the longer timeouts. Nodes restart one at a time, and each records the timing that it uses.
+
+Locks, heartbeats and freezes name a node, so only one machine may use that name.
+
+    machine/NODE    the registered machine. Each transaction of the node's daemons is conditional on this document
+    refused/NODE    the last machines that were refused, written by themselves
+
+A registration neither expires nor is released, because frozen services run without any sign of life. It passes to
+another machine only on evidence that the registered one has ended: the same hardware has booted again, or an operator
+has confirmed it. Both can be wrong, so the node's heartbeat must also have stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import asdict, replace
+from types import SimpleNamespace
+
+import msgspec
+
+from hacore.core.documents.schema import dump, lrm_of, members_of, resources_of, settings_of, status_of, update_of
+from hacore.core.errors import RefusedError
+from hacore.core.protocol.durations import (
+    REQUIREMENTS,
+    Timing,
+    TimingError,
+    min_offline_s,
+    min_pause_watchdog_s,
+    min_watchdog_s,
+)
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock, agent_lock_key, heartbeat_key
+from hacore.core.protocol.requests import Snapshot, Transact
+
+_STATES_AWAITING_NODE = frozenset({"request_start", "recovery"})
+STABLE_STATES = _STATES_AWAITING_NODE | {"started", "stopped"}
+"""States that a service may keep for ever."""
+HEALTHY_NODE_STATES = frozenset({"online", "maintenance"})
+"""States of a node whose heartbeat the master sees."""
+
+
+def refusal_reason(snapshot: Snapshot, node: str) -> str:
+    """Why ``node`` cannot be updated now, and what to do about it; "" if it can."""
+    return next(_refusal_reasons(snapshot, node), "")
+
+
+def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
+    status, members = status_of(snapshot), members_of(snapshot)
+    if node not in members:
+        yield f"{node} is not a node of this cluster: {', '.join(members)}"
+    if other := update_of(snapshot).node:
+        yield (
+            f"{other} is being updated, and only one node may be updated at a time; "
+            f"if that update was interrupted, check {other}, then run: hacore update {other} --clear"
+        )
+    if status.disarm is not None:
+        yield f"the cluster is {status.disarm.state}; run: hacore arm"
+    if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner and (status.services or resources_of(snapshot)):
+        yield "there is no master to freeze the services: see hacore status"
+    if (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES and status.services:
+        yield f"{node} is not healthy (state: {state}): see hacore status"
+    for sid, record in sorted(status.services.items()):
+        if node in {record.node, record.target}:
+            if record.state == "error":
+                yield f"{sid} is in error: find out why, then run: hacore set {sid} --state disabled"
+            if record.state not in STABLE_STATES:
+                yield f"{sid} is in state {record.state}: wait until it is started or stopped"
+
+
+def has_released_lock(snapshot: Snapshot, node: str) -> bool:
+    """Whether an LRM that exited had released its node: it closes the watchdog first, and frees the lock last."""
+    return Lock.from_document(snapshot[agent_lock_key(node)]).owner != node
+
+
+def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
+    """The first difference from the state before the update; "" if there is none."""
+    return next(_differences(before, snapshot, node), "")
+
+
+def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[str]:
+    old, new = status_of(before).services, status_of(snapshot).services
+    lrm, old_resources, resources = lrm_of(snapshot, node), resources_of(before), resources_of(snapshot)
+    changed = {sid for sid in old_resources if sid in resources and resources[sid].state != old_resources[sid].state}
+    for sid, old_record in sorted(old.items()):
+        if old_record.node != node or old_record.state in _STATES_AWAITING_NODE:
+            continue
+        if sid in changed and (sid not in new or new[sid].state in STABLE_STATES):
+            continue  # an operator has requested another state meanwhile
+        if sid not in new:
+            yield f"{sid} is no longer managed"
+        elif new[sid].node != node:
+            yield f"{sid} is on {new[sid].node}"
+        elif new[sid].state != old_record.state:
+            yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
+        elif sid in lrm.busy:
+            continue  # its backup may have stopped it
+        elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
+            yield f"{sid} is not running"
+    if (mode := lrm.mode) == "restart":
+        yield "its LRM has not yet reported that it is back"
+    has_services = any(record.node == node and record.state == "started" for record in new.values())
+    if has_services and (mode != "active" or has_released_lock(snapshot, node)):
+        yield f"its LRM does not guard its services: its mode is {mode}"
+    if new and (state := status_of(snapshot).nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
+        yield f"its state is {state}"
+
+
+def explain_upgrade_wait(snapshot: Snapshot, node: str) -> str:
+    """Return which service of the node is still left alone because of a package upgrade; "" if none is."""
+    waiting = (sid for sid, busy in lrm_of(snapshot, node).busy.items() if busy.is_upgrade)
+    return next((f"{sid} waits for the end of its package upgrade" for sid in waiting), "")
+
+
+def timing_key(node: str) -> str:
+    """The key under which a node records the timing of its daemons."""
+    return f"timing/{node}"
+
+
+def _find_slowest_rounds(timings: Collection[Timing]) -> dict[str, float]:
+    return {name: max(getattr(timing, name) for timing in timings) for name in ("round_s", "heartbeat_s")}
+
+
+def can_coexist(one: Timing, other: Timing) -> bool:
+    """Whether each of two timings meets all requirements with the rounds of the other."""
+    return all(
+        holds(SimpleNamespace(**asdict(own) | _find_slowest_rounds([peer])))
+        for own, peer in ((one, other), (other, one))
+        for holds in REQUIREMENTS.values()
+    )
+
+
+def make_bridge(target: Timing, others: Collection[Timing]) -> Timing:
+    """Return a timing that can coexist with ``target`` and all ``others``.
+
+    It has the target's ``call_timeout_s``, because the old one may be too short to reach the store at all.
+    """
+    timings = (target, *others)
+    slowest = SimpleNamespace(**asdict(target) | _find_slowest_rounds(timings))
+    offline_s = max(min_offline_s(slowest), *(timing.offline_s for timing in timings))
+    return replace(
+        target,
+        round_s=min(timing.round_s for timing in timings),
+        heartbeat_s=min(timing.heartbeat_s for timing in timings),
+        watchdog_s=max(
+            min_watchdog_s(slowest), min_pause_watchdog_s(slowest), *(timing.watchdog_s for timing in timings)
+        ),
+        offline_s=offline_s,
+        offline_delay_s=max(offline_s + target.outage_s, *(timing.offline_delay_s for timing in timings)),
+        lock_ttl_s=0.0,
+    )
+
+
+class TimingChange:
+    """How far the nodes are from the configured timing. Raises TimingError if that timing is invalid."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot, self._status = snapshot, status_of(snapshot)
+        self.target = Timing.from_settings(settings_of(snapshot).timing)
+        self.in_use = _read_records(snapshot)
+        self._frozen = {record.node for record in self._status.services.values() if record.state == "freeze"}
+        online = {node for node, state in self._status.nodes.items() if state in HEALTHY_NODE_STATES}
+        # Without services, no master updates the states of nodes, and no order is needed.
+        self._active = sorted(self._frozen) + sorted(online - self._frozen) if self._status.services else []
+        """The nodes that count, in their order. One that has not resumed its services comes first."""
+
+    def next_timing(self, node: str) -> Timing:
+        """Return the timing with which the node's daemons must start now."""
+        others = {self.in_use[other] for other in self._active if other != node and other in self.in_use}
+        return (
+            self.target
+            if all(can_coexist(self.target, other) for other in others)
+            else make_bridge(self.target, others)
+        )
+
+    @property
+    def pending(self) -> list[str]:
+        """The nodes that count, and use another timing than the configured one."""
+        return [node for node in self._active if self.in_use.get(node, self.target) != self.target]
+
+    @property
+    def unrecorded(self) -> list[str]:
+        """The nodes that count, and whose record of their timing is missing or invalid."""
+        return [node for node in self._active if node not in self.in_use]
+
+    def is_restart_due(self, node: str) -> bool:
+        """Whether the node must restart its daemons now."""
+        if node not in self._active:
+            return self._can_advance(node) and update_of(self._snapshot).node != node
+        return node == self._find_next_node() and not self.find_obstacle()
+
+    def find_obstacle(self) -> str:
+        """Return why the next node cannot restart now; "" if it can, or if the change is complete."""
+        if not (node := self._find_next_node()):
+            return ""
+        if unrecorded := self.unrecorded:
+            return f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore update --help"
+        if self._frozen and self._status.disarm is None and not update_of(self._snapshot).node:
+            return "" if node in self._frozen else f"{min(self._frozen)} has not resumed its services yet"
+        if self._status.shutdown:  # a restart would freeze the services that must stop
+            return "the cluster is shut down"
+        return refusal_reason(self._snapshot, node)
+
+    def describe(self) -> str:
+        """Return the progress in one sentence; "" if the change is complete."""
+        node = self._find_next_node()
+        is_online = self._status.nodes.get(node) in HEALTHY_NODE_STATES
+        activity = "restarts its daemons" if is_online else "is not online, and its services are frozen"
+        step = self.find_obstacle() or f"{node} {activity}"
+        return f"the new timing is not yet in use on {', '.join(sorted(self.pending))}: {step}" if self.pending else ""
+
+    def _find_next_node(self) -> str:
+        return next(filter(self._can_advance, self._active), "")
+
+    def _can_advance(self, node: str) -> bool:
+        """Whether a restart gives the node the target, or removes it as an obstacle: so it restarts at most twice."""
+        own = self.in_use.get(node, self.target)
+        return own != self.target and (
+            self.next_timing(node) == self.target
+            or not can_coexist(own, self.target)
+            or own.hardware_s != self.target.hardware_s  # its watchdog may not support the one in use
+        )
+
+
+def _read_records(snapshot: Snapshot) -> Mapping[str, Timing]:
+    records = {}
+    for node in members_of(snapshot):
+        if isinstance(value := snapshot[timing_key(node)].value, dict):
+            with suppress(TimingError):
+                records[node] = Timing.from_settings(value)
+    return records
+
+
+MAX_LATE_HEARTBEATS = 2
+"""The last heartbeats of CRM and LRM may take effect after their machine has ended."""
+MAX_REFUSALS = 8
+REFUSAL_SHOWN_S = 300.0
+"""How long after its last attempt a refused machine is reported."""
+
+
+class MachineRefusedError(RefusedError):
+    """The node belongs to another machine."""
+
+
+class MachineBoot(msgspec.Struct, frozen=True):
+    """One boot of a machine."""
+
+    instance: str
+    """Stays the same when hacore restarts, and differs between any two machines that run at the same time."""
+    hostname: str
+    """Only displayed: a clone has the same."""
+    firmware_id: str
+    """A digest of the firmware's UUID or serial number; empty if there is none."""
+    mac_addresses: list[str]
+    directory: str
+    """Distinguishes nodes that share their hardware."""
+
+    def has_hardware_of(self, other: MachineBoot) -> bool:
+        """Whether both are boots of one machine, so that the earlier one has ended.
+
+        Some mainboards share one UUID, so the network cards count, too. A card may have failed, or been added.
+        """
+        fewer, more = sorted((set(self.mac_addresses), set(other.mac_addresses)), key=len)
+        is_equal = (self.firmware_id, self.directory) == (other.firmware_id, other.directory) and fewer <= more
+        return is_equal and bool(self.firmware_id or fewer)
+
+    def __str__(self) -> str:
+        identity = ", ".join(self.mac_addresses) or self.directory
+        return f"{self.hostname} ({identity})"
+
+
+class RefusedMachine(msgspec.Struct, frozen=True):
+    """The last attempt of a machine to run as a node."""
+
+    machine: MachineBoot
+    at_s: float
+    """The machine's time of day. It is only displayed."""
+    has_seen_node: bool
+    """Whether the node ran elsewhere during this boot of the machine, which therefore is no reboot of the node."""
+
+
+def machine_key(node: str) -> str:
+    return f"machine/{node}"
+
+
+def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
+    """Whether the document was written since the node's machine has registered."""
+    return snapshot[key].revision >= snapshot[machine_key(node)].revision
+
+
+def refused_key(node: str) -> str:
+    return f"refused/{node}"
+
+
+def machine_of(snapshot: Snapshot, node: str) -> MachineBoot | None:
+    """Return the registered machine; None if the document is absent or invalid."""
+    try:
+        return msgspec.convert(snapshot[machine_key(node)].value, MachineBoot)
+    except msgspec.ValidationError:
+        return None
+
+
+def refusals_of(snapshot: Snapshot, node: str) -> list[RefusedMachine]:
+    try:
+        return msgspec.convert(snapshot[refused_key(node)].value, list[RefusedMachine])
+    except msgspec.ValidationError:
+        return []
+
+
+def find_refused_machines(snapshot: Snapshot, node: str, time_of_day_s: float) -> list[str]:
+    """Describe the machines that have recently tried to run as the node."""
+    refusals = refusals_of(snapshot, node)
+    return sorted({str(refusal.machine) for refusal in refusals if time_of_day_s - refusal.at_s < REFUSAL_SHOWN_S})
+
+
+def advise_refused_machine(node: str) -> str:
+    return (
+        "on a clone, run `systemctl disable --now hacore`; on new hardware, switch the old machine off and run "
+        f"`hacore member replace {node}`"
+    )
+
+
+class Registration:
+    """The attempt of a machine to register as a node, before any of its daemons starts.
+
+    ``is_confirmed``: an operator has confirmed that the registered machine is off. ``is_reload``: this machine has just
+    run the node's daemons, so it need not wait if the registration is lost.
+    """
+
+    def __init__(self, node: str, machine: MachineBoot, *, is_confirmed: bool = False, is_reload: bool = False) -> None:
+        self.node, self.machine, self._is_confirmed, self._is_reload = node, machine, is_confirmed, is_reload
+        self._tracker = ChangeTracker()
+        self._heartbeats: set[int] = set()
+
+    def decide(self, snapshot: Snapshot, now_s: float) -> Transact | None:
+        """Return the transaction that registers the machine; None if it must wait. Raises MachineRefusedError.
+
+        The transaction is empty if the machine is registered. ``now_s`` must have been read after the snapshot arrived.
+        """
+        key, heartbeat, lock = machine_key(self.node), heartbeat_key(self.node), agent_lock_key(self.node)
+        if self._is_registered(snapshot):
+            return Transact()
+        self._tracker.observe(snapshot, (key, heartbeat), now_s)
+        self._heartbeats.add(snapshot[heartbeat].revision)
+        if reason := self.explain_refusal(snapshot):
+            raise MachineRefusedError(f"{reason}; {advise_refused_machine(self.node)}")
+        is_first = machine_of(snapshot, self.node) is None and (self._is_reload or not snapshot[heartbeat].revision)
+        if not (is_first or self._is_silent(snapshot, now_s)):
+            return None
+        return Transact(
+            {name: snapshot[name].revision for name in (key, heartbeat, lock)},
+            {key: dump(self.machine), refused_key(self.node): dump(self._other_refusals(snapshot)) or None},
+        )
+
+    def record_outage(self) -> None:
+        """Restart the wait: while the store was unavailable, a running node could not write either."""
+        self._tracker = ChangeTracker()
+
+    def explain_refusal(self, snapshot: Snapshot) -> str:
+        """Return why the machine must not register, however long it waits; "" if there is no such reason."""
+        if self._is_registered(snapshot):
+            return ""
+        registered = machine_of(snapshot, self.node)
+        if registered and not (self._is_confirmed or self.machine.has_hardware_of(registered)):
+            return f"another machine is running as {self.node}, or may be: {registered}"
+        return f"another machine is running as {self.node}" if self._has_seen_node(snapshot) else ""
+
+    def report_refusal(self, snapshot: Snapshot, time_of_day_s: float) -> Transact:
+        """Return the transaction that records the refusal, for operators and for the machine's next attempt."""
+        key, own = refused_key(self.node), RefusedMachine(self.machine, time_of_day_s, self._has_seen_node(snapshot))
+        refusals = [*self._other_refusals(snapshot), own][-MAX_REFUSALS:]
+        return Transact({key: snapshot[key].revision}, {key: dump(refusals)})
+
+    def _is_registered(self, snapshot: Snapshot) -> bool:
+        registered = machine_of(snapshot, self.node)
+        return registered is not None and registered.instance == self.machine.instance
+
+    def _other_refusals(self, snapshot: Snapshot) -> list[RefusedMachine]:
+        refusals = refusals_of(snapshot, self.node)
+        return [refusal for refusal in refusals if refusal.machine.instance != self.machine.instance]
+
+    def _has_seen_node(self, snapshot: Snapshot) -> bool:
+        earlier = [] if self._is_confirmed else refusals_of(snapshot, self.node)
+        return len(self._heartbeats) > 1 + MAX_LATE_HEARTBEATS or any(
+            refusal.has_seen_node for refusal in earlier if refusal.machine.instance == self.machine.instance
+        )
+
+    def _is_silent(self, snapshot: Snapshot, now_s: float) -> bool:
+        """Whether the node counts as offline. If services may run there, that takes the lifetime of its lock."""
+        change, lock = TimingChange(snapshot), Lock.from_document(snapshot[agent_lock_key(self.node)])
+        timing, results = change.in_use.get(self.node, change.target), lrm_of(snapshot, self.node).results
+        may_run = lock.owner == self.node or any(
+            (record.node, record.state) == (self.node, "freeze") and results.get(record.request_id) != "success"
+            for record in status_of(snapshot).services.values()
+        )
+        silent_s = min(self._tracker.unchanged_s(key(self.node), now_s) for key in (machine_key, heartbeat_key))
+        return silent_s >= (max(lock.lifetime_s, timing.lock_ttl_s) if may_run else timing.offline_s)

@@ -1,0 +1,621 @@
+"""Which nodes may get a service: the filters, and the :class:`Placement` of all services, which they examine.
+
+:data:`FILTERS` is the only list of the reasons against a node. The choice of a node, commands, plans, and the texts
+about a service without a node all use it. CONTRIBUTING.md shows how to add a filter.
+
+:data:`MOVE_FILTERS` only keep a service from being moved into an outage. They never delay a recovery.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from functools import reduce
+from typing import Literal, NamedTuple, TypeAlias
+
+from hacore.core.documents.node_reports import describe_doubtful_start, describe_outdated_replica
+from hacore.core.documents.rules import CompiledRules
+from hacore.core.documents.schema import UNREADABLE, NodeFailure, Resource, ServiceRecord, Settings
+from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
+from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
+from hacore.core.protocol.requests import Busy
+
+
+class NodeFilter(ABC):
+    """One reason against a node. A subclass needs only :meth:`explain`."""
+
+    advice = "see `hacore status`"
+    """What an operator can do if the filter refuses a command."""
+    evicts = False
+    """Whether a service leaves a node that the filter rejects. Otherwise the filter only keeps it from going there."""
+    depends_on_all_services = True
+    """False saves time, if the verdict changes only with the documents and with services that share a rule."""
+
+    @abstractmethod
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        """Return why the service must not go to the node, in a clause that names the node; "" if it may."""
+
+    def applies_to(self, sid: str, resource: Resource, rules: CompiledRules) -> bool:
+        """Whether the filter may reject any node for this service. False saves time."""
+        return True
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Return those of the nodes that pass."""
+        if not self.applies_to(sid, placement.resource(sid), placement.rules):
+            return nodes
+        return frozenset(node for node in nodes if not self.explain(placement, sid, node))
+
+    def explain_all(self, placement: Placement, sid: str, nodes: frozenset[str]) -> str:
+        """Return the reasons against these rejected nodes, as one text."""
+        return "; ".join(dict.fromkeys(self.explain(placement, sid, node) for node in sorted(nodes)))
+
+    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
+        """Whether the service may stay on its node. Only called if ``evicts`` is set."""
+        return bool(self.keep(placement, sid, frozenset({node})))
+
+
+class _DefectFilter(NodeFilter):
+    """Rejects the nodes that report that they cannot run services."""
+
+    advice = "run `hacore doctor` there"
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        defect = placement.checks.defects.get(node)
+        return f"{node} cannot run services, because {defect}" if defect else ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return nodes.difference(placement.checks.defects)
+
+
+class _MaintenanceFilter(NodeFilter):
+    """Rejects the nodes that are being drained. Their state follows only in a later decision."""
+
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        return f"{node} is entering maintenance" if node in placement.draining else ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return nodes - placement.draining
+
+
+class _RuleFilter(NodeFilter):
+    """A filter that enforces one kind of rule."""
+
+    advice = "see `hacore rules`"
+    evicts = True
+    depends_on_all_services = False
+
+    def applies_to(self, sid: str, resource: Resource, rules: CompiledRules) -> bool:
+        return sid in rules.affected_services
+
+
+class _StrictRuleFilter(_RuleFilter):
+    """Rejects the nodes that a strict rule forbids."""
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        return "" if placement.rules.allows(sid, node) else self.explain_all(placement, sid, frozenset({node}))
+
+    def explain_all(self, placement: Placement, sid: str, nodes: frozenset[str]) -> str:
+        return f"a strict rule does not allow {sid} on {', '.join(sorted(nodes))}"
+
+
+class _ReplicaFilter(NodeFilter):
+    """Rejects the nodes without a current replica of the data of the service or a companion."""
+
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        replicas = placement.checks.replicas.get(sid, {})
+        reasons = (describe_outdated_replica(name, current, node) for name, current in replicas.items())
+        return "; ".join(filter(None, reasons))
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if sid in placement.checks.replicas else nodes
+
+
+class _NodeCheckFilter(_RuleFilter):
+    """Rejects the nodes on which a check that the service needs does not pass."""
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        reports = placement.checks.of_service(sid, node)
+        return "; ".join(report.describe(name, node) for name, report in reports.items() if report.state != "passing")
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.rules.checks_of(sid) else nodes
+
+    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
+        return not placement.checks.find_failed(sid, node)
+
+
+class _ApartFilter(_RuleFilter):
+    """Rejects the nodes of services that this one must be kept apart from. Of two on one node, only one leaves."""
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        blockers = placement.blockers(sid, node)
+        return f"{sid} is kept apart from {', '.join(blockers)} on {node}" if blockers else ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return nodes - placement.excluded_nodes(sid)
+
+    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
+        return not placement.must_leave(sid, node)
+
+
+class _RoomFilter(NodeFilter):
+    """Rejects the nodes that lack memory for the service and its companions: see :class:`Room`."""
+
+    advice = "stop or move another service first"
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        return placement.room.explain_shortage(sid, [node])
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return placement.room.keep_fitting(sid, nodes)
+
+    def explain_all(self, placement: Placement, sid: str, nodes: frozenset[str]) -> str:
+        return placement.room.explain_shortage(sid, nodes)
+
+
+class _LackFilter(NodeFilter):
+    """Rejects the nodes that report to lack something for the start of the service or a companion."""
+
+    advice = "fix that; `hacore doctor` on another node shows when the report has ended"
+
+    def __init__(self, *, needs_certainty: bool) -> None:
+        self._needs_certainty = needs_certainty
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        for companion in placement.rules.companions(sid):
+            failure = placement.checks.expected_failures.get(companion, {}).get(node)
+            if not failure or node in placement.nodes_of(companion) or placement.resource(companion).state != "started":
+                continue
+            if failure.is_certain:
+                return f"the start on {node} would fail: {failure.reason}"
+            if not self._needs_certainty:
+                return describe_doubtful_start(node, failure.reason)
+        return ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.checks.expected_failures else nodes
+
+
+class _StartOrderFilter(NodeFilter):
+    """Rejects all nodes while a strict start order would keep the running service or a companion from a new start."""
+
+    advice = "start that first, or see `hacore rules`"
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        running = filter(placement.is_running, placement.rules.companions(sid))
+        return next(filter(None, map(placement.explain_blocked_start, running)), "")
+
+
+class _UpgradeFilter(NodeFilter):
+    """Keeps companions on their node while one of them could not follow, because its package is being upgraded."""
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        companions = placement.rules.companions(sid)
+        for held in sorted(placement.busy.keys() & companions):
+            if len(companions) > 1 and placement.busy[held].is_upgrade and node not in placement.nodes_of(held):
+                return f"{held} and its companions wait for the end of its package upgrade"
+        return ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.busy else nodes
+
+
+STRICT_RULE = _StrictRuleFilter()
+REPLICA = _ReplicaFilter()
+NODE_CHECK = _NodeCheckFilter()
+APART = _ApartFilter()
+ROOM = _RoomFilter()
+
+FILTERS: tuple[NodeFilter, ...] = (
+    STRICT_RULE,
+    _DefectFilter(),
+    _MaintenanceFilter(),
+    REPLICA,
+    NODE_CHECK,
+    APART,
+    ROOM,  # last, because its verdict depends on the nodes that the others leave
+)
+"""All filters. The first one that rejects a node gives the reason."""
+
+START_ORDER = _StartOrderFilter()
+CERTAIN_LACK = _LackFilter(needs_certainty=True)
+LIKELY_LACK = _LackFilter(needs_certainty=False)
+UPGRADE = _UpgradeFilter()
+MOVE_FILTERS: tuple[NodeFilter, ...] = (LIKELY_LACK, UPGRADE, START_ORDER)
+"""The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
+
+
+def may_be_evicted(sid: str, resource: Resource, rules: CompiledRules) -> bool:
+    """Whether any filter may make the service leave an online node."""
+    return any(node_filter.evicts and node_filter.applies_to(sid, resource, rules) for node_filter in FILTERS)
+
+
+class Rejection(NamedTuple):
+    """The nodes that one filter rejects for a service, and why."""
+
+    filter: NodeFilter
+    nodes: frozenset[str]
+    reason: str
+
+
+def describe_rejections(rejections: Iterable[Rejection]) -> str:
+    """Return why a service has no node to go to, as one text."""
+    return "; ".join(rejection.reason for rejection in rejections) or "no other node is online"
+
+
+def get_reason(rejections: Iterable[Rejection], node_filter: NodeFilter) -> str:
+    """Return the reason of one filter; "" if it has rejected no node."""
+    return next((rejection.reason for rejection in rejections if rejection.filter is node_filter), "")
+
+
+Strategy: TypeAlias = Literal["stay", "next", "best"]
+
+_UNCONFIGURED = Resource("")
+_STATES_USING_NODE = frozenset(
+    {"started", "request_stop", "fence", "freeze", "error", "recovery", "migrate", "relocate", UNREADABLE}
+)
+_STATES_BEFORE_RUNNING = frozenset({"new", "started", "migrate", "relocate", "request_start_balance"})
+_STATES_USING_TARGET = frozenset({"migrate", "relocate", "request_start_balance"})
+
+
+class Occupancy(NamedTuple):
+    """The nodes that a service occupies."""
+
+    nodes: tuple[str, ...] = ()
+    """First its node, then the target of its move, as far as they are online."""
+    runs_on: str = ""
+    """The one of them on which it already runs."""
+    state: str = ""
+    """The state of its record, if a rule names the service: other services then depend on it."""
+    is_trying: bool = False
+    """Whether it tries to start or to move after a failure."""
+
+
+_NOWHERE = Occupancy()
+
+
+class Placement:
+    """The nodes that all services occupy, as a working copy: :meth:`set_record` follows every change of a record."""
+
+    def __init__(
+        self,
+        rules: CompiledRules,
+        load: Load,
+        records: Mapping[str, ServiceRecord],
+        recent_failures: frozenset[NodeFailure] = frozenset(),
+        *,
+        resources: Mapping[str, Resource] | None = None,
+        settings: Settings | None = None,
+        budget: Budget = NO_BUDGET,
+        checks: CheckReports = NO_CHECKS,
+        draining: frozenset[str] = frozenset(),
+        busy: Mapping[str, Busy] | None = None,
+        version: int = 0,
+    ) -> None:
+        self.rules = rules
+        self.resources = resources or {}
+        """The settings of all services: see :meth:`resource`."""
+        self.settings = settings or Settings()
+        self.load = load
+        self.checks = checks
+        self.draining = draining
+        """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
+        self.busy = busy or {}
+        """By service: the operation outside hacore that holds it on its node."""
+        self.recent_failures = recent_failures
+        self.version = self._first_version = version
+        """Changes whenever any service occupies other nodes than before."""
+        self._change_counts: Counter[str] = Counter()
+        """By service, and by the leader of companions: how often the nodes that it occupies have changed."""
+        self._records: dict[str, ServiceRecord] = {}
+        self.online = frozenset(load.nodes)
+        self.room = Room(budget, rules, self.online, self.available_nodes)
+        self._occupied: dict[str, Occupancy] = {}
+        self._companion_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.companions_by_leader}
+        """By leader: how many companions occupy each node, including those that are moving to or from it."""
+        self._companion_destinations: dict[str, Counter[str]] = {
+            leader: Counter() for leader in rules.companions_by_leader
+        }
+        """By leader: how many companions are on each node, or are moving there, except those that are trying."""
+        self.update(records)
+
+    def update(self, records: Mapping[str, ServiceRecord]) -> None:
+        """Replace all records. The records must not be changed in place."""
+        for sid in self._records.keys() - records.keys():
+            self.set_record(sid, None)
+        for sid, record in records.items():
+            if self._records.get(sid) is not record:
+                self.set_record(sid, record)
+
+    def set_record(self, sid: str, record: ServiceRecord | None) -> None:
+        """Replace the record of a service, or remove it (None)."""
+        occupied = self._find_occupancy(sid, record) if record else None
+        if record:
+            self._records[sid] = record
+        else:
+            self._records.pop(sid, None)
+        if self.room.set_record(sid, record):
+            self.version += 1
+        if occupied == self._occupied.get(sid):
+            return
+        self.version += 1
+        if sid in self._occupied:
+            self._add_to_loads(sid, -1)
+            del self._occupied[sid]
+        if occupied:
+            self._occupied[sid] = occupied
+            self._add_to_loads(sid, 1)
+
+    def _find_occupancy(self, sid: str, record: ServiceRecord) -> Occupancy | None:
+        state = record.state.partition(".")[0]  # a phase counts as its parent state
+        node = record.node if state in _STATES_USING_NODE and record.node in self.online else ""
+        target = record.target if state in _STATES_USING_TARGET and record.target in self.online else ""
+        if not (node or target):
+            return None
+        runs_on = node if record.running or state != "started" else ""
+        nodes = (node, target) if node and target else (node or target,)
+        is_trying = bool(record.failed_nodes or record.failed_cycles or (record.failed_target and record.target))
+        return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
+
+    def _add_to_loads(self, sid: str, times: int) -> None:
+        nodes, runs_on, _, is_trying = self._occupied[sid]
+        for node in nodes:
+            self.load.add(sid, node, running=node == runs_on, times=times)
+        if sid in self.rules.affected_services:
+            self._change_counts[sid] += 1
+        if sid in self.rules.leader:
+            leader = self.rules.leader[sid]
+            self._change_counts[leader] += 1
+            if not is_trying:
+                self._companion_destinations[leader][nodes[-1]] += times
+            for node in nodes:
+                self._companion_nodes[leader][node] += times
+
+    def overall_version(self, sid: str) -> tuple[int, ...]:
+        """A version that changes whenever any service occupies other nodes than before."""
+        return (self.version,)
+
+    def related_version(self, sid: str) -> tuple[int, ...]:
+        """A version that changes with the nodes of all services that must be together with, or apart from, this one."""
+        leader = self.rules.leader_of(sid)
+        related = (
+            sid,
+            leader,
+            *self.rules.separate_services.get(leader, ()),
+            *self.rules.separate_leaders.get(sid, ()),
+        )
+        return self._first_version, sum(self._change_counts[name] for name in related)
+
+    def nodes_of(self, sid: str) -> tuple[str, ...]:
+        """The online nodes that the service occupies: first its node, then the target of its move."""
+        return self._occupied.get(sid, _NOWHERE).nodes
+
+    def resource(self, sid: str) -> Resource:
+        """The settings of the service. Its ``node`` may be outdated: use :meth:`nodes_of`."""
+        return self.resources.get(sid, _UNCONFIGURED)
+
+    def keep_passing(self, sid: str, nodes: frozenset[str], *, without: Collection[NodeFilter] = ()) -> frozenset[str]:
+        """Return those of the nodes that no filter rejects for the service."""
+        for node_filter in FILTERS:
+            if node_filter not in without:
+                nodes = node_filter.keep(self, sid, nodes)
+        return nodes
+
+    def find_rejections(
+        self, sid: str, nodes: Iterable[str], *, without: Collection[NodeFilter] = (), also: Iterable[NodeFilter] = ()
+    ) -> list[Rejection]:
+        """Return which filters reject which of the nodes, and why. Only the first filter is named for each node."""
+        remaining, rejections = frozenset(nodes), []
+        for node_filter in (*FILTERS, *also):
+            passing = remaining if node_filter in without else node_filter.keep(self, sid, remaining)
+            if rejected := remaining - passing:
+                rejections.append(Rejection(node_filter, rejected, node_filter.explain_all(self, sid, rejected)))
+            remaining = passing
+        return rejections
+
+    def find_certain_outage(self, sid: str, node: str, *, is_live: bool) -> Rejection | None:
+        """Return why the service would certainly not run after a move to the node; None if it might."""
+        filters = (CERTAIN_LACK,) if is_live else (CERTAIN_LACK, START_ORDER)
+        return next(iter(self.find_rejections(sid, [node], without=FILTERS, also=filters)), None)
+
+    def candidates(self, sid: str) -> frozenset[str]:
+        """The online nodes that pass all filters."""
+        return self.keep_passing(sid, self.online)
+
+    def available_nodes(self, sid: str) -> frozenset[str]:
+        """The nodes that would be candidates if they had room."""
+        return self.keep_passing(sid, self.online, without=(ROOM,))
+
+    def allowed_nodes(self, sid: str) -> frozenset[str]:
+        """The nodes that would be candidates if other services made way."""
+        return self.keep_passing(sid, self.online, without=(APART, ROOM))
+
+    def depends_on_all_services(self, sid: str) -> bool:
+        """Whether the move of a service that shares no rule with this one may open a node for it, or evict it."""
+        if self.rules.leader_of(sid) in self.rules.unwanted_neighbors:  # it depends on where these can go
+            return True
+        for node_filter in FILTERS:
+            if not node_filter.depends_on_all_services:
+                continue
+            may_evict = node_filter.evicts and node_filter.applies_to(sid, self.resource(sid), self.rules)
+            if may_evict or node_filter.keep(self, sid, self.online) != self.online:
+                return True
+        return False
+
+    def keep_preferred(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes that have the highest priority. Nodes that a rule does not name have the lowest."""
+        nodes = nodes.difference(self.rules.unwanted_nodes.get(self.rules.leader_of(sid), ())) or nodes
+        rule = self.rules.node_rules.get(self.rules.leader_of(sid))
+        if rule is None:
+            return nodes
+        highest = max((rule.nodes.get(node, -1) for node in nodes), default=-1)
+        return frozenset(node for node in nodes if rule.nodes.get(node, -1) == highest)
+
+    def find_unwanted_neighbors(self, sid: str, node: str) -> list[str]:
+        """Return the leaders of the services on the node from which this one is kept apart if possible."""
+        leaders = self.rules.unwanted_neighbors.get(self.rules.leader_of(sid), ())
+        return sorted(leader for leader in leaders if self._find_destination(leader) == node)
+
+    def _find_destination(self, leader: str) -> str:
+        """Return the node on which companions are, or to which one is moving. A failing one drives no service away."""
+        occupants = (self._occupied.get(sid) for sid in self.rules.companions(leader))
+        routes = [it.nodes for it in occupants if it and not it.is_trying and it.state not in {"fence", "recovery"}]
+        return max(routes, key=len)[-1] if routes else ""
+
+    def keep_least_shared(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes that have the fewest unwanted neighbors."""
+        if not (leaders := self.rules.unwanted_neighbors.get(self.rules.leader_of(sid))):
+            return nodes
+        counts = Counter(map(self._find_destination, leaders))
+        fewest = min((counts[node] for node in nodes), default=0)
+        return frozenset(node for node in nodes if counts[node] == fewest)
+
+    def is_in_transit(self, sid: str) -> bool:
+        """Whether the service or a companion is being moved or stopped."""
+        states = (self._occupied.get(it, _NOWHERE).state for it in self.rules.companions(sid))
+        return any(state in {*_STATES_USING_TARGET, "request_stop"} for state in states)
+
+    def is_started(self, sid: str) -> bool:
+        """Whether a service that a rule names is in state started on an online node."""
+        return self._occupied.get(sid, _NOWHERE).state == "started"
+
+    def avoided_nodes(self, sid: str) -> frozenset[str]:
+        """The nodes that have failed recently, or on which the service or a companion could not be started."""
+        if not self.recent_failures:
+            return frozenset()
+        sids = ("", *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
+        return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
+
+    def excluded_nodes(self, sid: str) -> set[str]:
+        """The nodes on which the service has :meth:`blockers`."""
+        return {node for node in self.rival_nodes(sid) if self.blockers(sid, node)}
+
+    def rival_nodes(self, sid: str) -> set[str]:
+        """The nodes occupied by services that this one must be kept apart from."""
+        services = self.rules.separate_services.get(self.rules.leader_of(sid), ())
+        leaders = self.rules.separate_leaders.get(sid, ())
+        nodes = {node for other in services for node in self.nodes_of(other)}
+        return nodes.union(node for leader in leaders for node, used in self._companion_nodes[leader].items() if used)
+
+    def blockers(self, sid: str, node: str) -> list[str]:
+        """The services on this node that this one must be kept apart from, and which therefore block a move there."""
+        others = set(self.rules.separate_services.get(self.rules.leader_of(sid), ()))
+        others.update(*(self.rules.companions_by_leader[leader] for leader in self.rules.separate_leaders.get(sid, ())))
+        present = (other for other in others if node in self.nodes_of(other))
+        # Two services that have ended on the same node would otherwise keep each other from being recovered there.
+        return sorted(other for other in present if self._occupied[other].state != "recovery")
+
+    def can_stay(self, sid: str, node: str) -> bool:
+        """Whether the node is online, and no filter makes the service leave it."""
+        evicting = (node_filter for node_filter in FILTERS if node_filter.evicts)
+        return node in self.online and all(node_filter.lets_stay(self, sid, node) for node_filter in evicting)
+
+    def can_start_again(self, sid: str) -> bool:
+        """Whether all services run without which this one or a companion would not start after a move."""
+        companions = self.rules.companions(sid)
+        needed = {earlier for companion in companions for earlier in self.rules.prerequisites.get(companion, ())}
+        return all(self.is_running(it) and not self.resource(it).is_partly_stopped for it in needed)
+
+    def is_running(self, sid: str) -> bool:
+        """Whether the service is recorded as running, is not paused, and should go on running."""
+        if self._is_paused(sid):
+            return False
+        return sid in self._records and self._records[sid].running and self.resource(sid).state == "started"
+
+    def _is_paused(self, sid: str) -> bool:
+        return sid in self.busy and self.busy[sid].is_paused
+
+    def explain_blocked_start(self, sid: str) -> str:
+        """Return which service a start would wait for, if that one is not merely starting or moving; else ""."""
+        waiting = [sid]
+        for later in waiting:
+            for earlier in sorted(self.rules.direct_prerequisites.get(later, ())):
+                if earlier in self._records and self.resource(earlier).is_partly_stopped:
+                    return f"{sid} starts only after {earlier}, of which a required member is stopped"
+                if self.is_running(earlier) or earlier in waiting:
+                    continue
+                record = self._records.get(earlier)
+                is_coming = record and record.state in _STATES_BEFORE_RUNNING and not record.failed_cycles
+                if not is_coming or self._is_paused(earlier) or self.resource(earlier).state != "started":
+                    return f"{sid} starts only after {earlier}, which does not run"
+                waiting.append(earlier)
+        return ""
+
+    def must_leave(self, sid: str, node: str) -> bool:
+        """Whether the service must leave its node, because another one stays from which it must be kept apart.
+
+        Of two such services only one leaves, and neither leaves because of a service that is being moved or stopped.
+        """
+        rivals = self._staying_rivals(sid, node)
+        return bool(rivals) and self._leaving_rank(sid, node) > min(self._leaving_rank(rival, node) for rival in rivals)
+
+    def _staying_rivals(self, sid: str, node: str) -> list[str]:
+        """The services that this one must be kept apart from, and which neither leave the node nor are stopped."""
+        return [
+            other
+            for other in self.blockers(sid, node)
+            if self.nodes_of(other)[-1] == node and self._occupied[other].state != "request_stop"
+        ]
+
+    def _leaving_rank(self, sid: str, node: str) -> tuple[bool, bool, int, bool, int, bool, str]:
+        """Of services that must not share a node, the one with the highest rank leaves it. Companions share a rank.
+
+        The criteria: it can move; it prefers another node anyway; more services must be kept apart from it; it does not
+        run yet; it has fewer companions there; it does not prefer this node. Otherwise the last by name leaves.
+        """
+        companions = self.rules.companions(sid)
+        here = [self._occupied[companion] for companion in companions if self.nodes_of(companion)[-1:] == (node,)]
+        elsewhere = reduce(frozenset.intersection, map(self.available_nodes, companions)) - {node}
+        preferred = self.keep_preferred(sid, elsewhere | {node})
+        return (
+            bool(elsewhere) and all(occupant.state == "started" for occupant in here),
+            node not in preferred,
+            len({rival for companion in companions for rival in self._staying_rivals(companion, node)}),
+            not any(occupant.runs_on for occupant in here),
+            -len(here),
+            preferred != {node},
+            companions[0],
+        )
+
+    def get_home(self, sid: str) -> str:
+        """Return the node that the service has left because of maintenance; "" if there is none."""
+        return self._records[sid].maintenance_node if sid in self._records else ""
+
+    def home_counts(self, sid: str, record: ServiceRecord) -> Counter[str]:
+        """By node: how many of the service and its companions left it because of maintenance."""
+        others = (self.get_home(companion) for companion in self.rules.companions(sid) if companion != sid)
+        return Counter(filter(None, (record.maintenance_node, *others)))
+
+    def companion_counts(self, sid: str) -> dict[str, int]:
+        """By node: how many companions of the service are there, or are moving there."""
+        if sid not in self.rules.leader:
+            return {}
+        counts = Counter(self._companion_destinations[self.rules.leader[sid]])
+        if not self._is_trying(sid):
+            counts.subtract(self.nodes_of(sid)[-1:])  # the service itself does not count
+        counts.update(self.nodes_of(later)[-1] for later in self.rules.needed_by.get(sid, ()) if self._is_trying(later))
+        return {node: count for node, count in counts.items() if count}
+
+    def _is_trying(self, sid: str) -> bool:
+        return self._occupied.get(sid, _NOWHERE).is_trying
+
+    def would_move_companions(self, sid: str, record: ServiceRecord) -> bool:
+        """Whether companions would follow a failing service: because it runs for a while, or starts after them."""
+        is_later = any(sid in self.rules.needed_by.get(other, ()) for other in self.rules.companions(sid))
+        return bool(self.companion_counts(sid)) and (record.running or is_later)
+
+    def choose_best(self, strategy: Strategy, sid: str, current: str, nodes: Collection[str]) -> str:
+        """Return the best node to start the service; with ``next`` the one after its current node, if there is one."""
+        if len(nodes) <= 1:
+            return next(iter(nodes), "")
+        score = self.load.scores(sid)
+        best_first = sorted(nodes, key=lambda node: (score[node], node))
+        if strategy == "next" and current in best_first[:-1]:
+            return best_first[best_first.index(current) + 1]
+        return best_first[0]

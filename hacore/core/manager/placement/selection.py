@@ -1,0 +1,289 @@
+"""Choose a node for a service, and a move for rebalancing.
+
+A service that may stay on its node moves only to a better one; any other service needs a node. Candidates are the
+online nodes that pass all filters: see :mod:`hacore.core.manager.placement.filters`. They are narrowed down in this
+order, and a step that would leave no candidate is skipped, so a preference never costs a failover:
+
+1. With ``next``, nodes on which the service has failed are excluded, even if no candidate is left.
+2. With ``stay``, nodes that have failed recently are avoided: see :meth:`Placement.avoided_nodes`.
+3. Of the remaining nodes, those with the fewest services from which this one is kept apart if possible are kept. Of
+   these, those that no rule avoids are kept, and of these the ones of the highest priority.
+4. If the service or a companion left one of them because of maintenance, the service returns there.
+5. If companions are on some of them, only the node with most companions is kept (then the first by name).
+6. With ``stay``, the service stays on its node if that is a candidate.
+7. Otherwise the best candidate by (score, name) is chosen; with ``next`` the one after the current node in this order.
+
+A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
+it starts after them. If it has failed on all nodes recently, it returns to its companions, and is retried there.
+
+Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
+order would keep it from starting again.
+
+A node that reports to lack something for the start gets no healthy service. For any other service it is the last
+choice, because the report may be outdated.
+
+A service stays on a node that fails a check until there is evidence that the others are better: see
+:mod:`hacore.core.manager.node_checks`.
+
+Automatic rebalancing finds the move that best evens out the load of the nodes.
+
+Services move in bundles: a service with its companions, if all of them are started on one node. The move is commanded
+for the first service; the others follow because they are companions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from math import sqrt, trunc
+from typing import NamedTuple, TypeAlias
+
+from hacore.core.documents.schema import NodeFailure, ServiceRecord, Settings
+from hacore.core.manager.placement.capacity import Loads, topsis_scores
+from hacore.core.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
+
+
+def choose_node(
+    strategy: Strategy, sid: str, record: ServiceRecord, placement: Placement, *, failback: bool = True
+) -> str:
+    """Return the node for a service, or "" if there is none. The steps are explained at the top of this file.
+
+    With ``next``, the record's ``failed_nodes`` must include the node on which the service has just failed.
+    """
+    current = record.node
+    companions = placement.companion_counts(sid)
+    candidates = placement.candidates(sid)
+    if strategy == "next":
+        untried = candidates.difference(record.failed_nodes)
+        if companions:
+            untried = frozenset(node for node in untried if NodeFailure(node, sid) not in placement.recent_failures)
+            if not untried and current not in companions:
+                return most_frequent(companions, candidates)
+        candidates = untried
+    candidates = _keep_equipped(strategy, sid, current, candidates, placement)
+    if strategy == "stay":
+        avoided = placement.avoided_nodes(sid)
+        if placement.can_stay(sid, current):
+            candidates |= {current}
+            if not companions.keys() - {current}:
+                avoided -= {current}
+            if not failback:
+                return most_frequent(companions, candidates - avoided or candidates) or current
+        candidates = candidates - avoided or candidates
+    least_shared = placement.keep_least_shared(sid, candidates)
+    is_crowded = strategy == "stay" and current in candidates - least_shared and companions.keys() <= {current}
+    if is_crowded and _awaits_neighbor(sid, current, least_shared, placement):
+        least_shared = frozenset({current})
+    candidates = placement.keep_preferred(sid, least_shared)
+    if strategy == "stay" and current in placement.online and placement.checks.lacks_evidence(sid, current, candidates):
+        candidates = frozenset({current})
+    if home := most_frequent(placement.home_counts(sid, record), candidates):
+        return home
+    if together := most_frequent(companions, candidates):
+        return together
+    if strategy == "stay" and current in candidates:
+        return current
+    return placement.choose_best(strategy, sid, current, candidates)
+
+
+def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Placement) -> bool:
+    """Whether the service stays for now, because an unwanted neighbor is in transit, or should leave instead."""
+    own_rank = _rank_for_leaving(sid, node, targets, placement)
+    for leader in placement.find_unwanted_neighbors(sid, node):
+        if placement.is_in_transit(leader):
+            return True
+        for other in placement.rules.companions(leader):
+            if not (placement.is_started(other) and placement.resource(other).failback):
+                continue
+            usable = _keep_without_outage(other, placement.candidates(other), placement)
+            better = placement.keep_least_shared(other, usable - placement.avoided_nodes(other) | {node})
+            can_leave = node not in better and placement.can_start_again(other)
+            if can_leave and _rank_for_leaving(other, node, better, placement) > own_rank:
+                return True
+    return False
+
+
+def _rank_for_leaving(
+    sid: str, node: str, targets: frozenset[str], placement: Placement
+) -> tuple[bool, bool, bool, int, int, str]:
+    """Return the rank among unwanted neighbors, of which the highest leaves the node.
+
+    The criteria: it prefers a target anyway; it does not prefer this node; it does not run yet; it has a lower
+    priority; it has fewer companions. Otherwise the last by name leaves.
+    """
+    companions, preferred = placement.rules.companions(sid), placement.keep_preferred(sid, targets | {node})
+    return (
+        node not in preferred or any(placement.get_home(it) in preferred for it in companions),
+        preferred != {node},
+        not any(map(placement.is_running, companions)),
+        -max(placement.resource(it).priority for it in companions),
+        -len(companions),
+        companions[0],
+    )
+
+
+def _keep_equipped(
+    strategy: Strategy, sid: str, current: str, nodes: frozenset[str], placement: Placement
+) -> frozenset[str]:
+    """Keep the nodes on which a start is least likely to fail. Only a healthy service may be left without any."""
+    if strategy == "stay" and not placement.checks.find_failed(sid, current):
+        return _keep_without_outage(sid, nodes, placement)
+    if strategy != "next" and not nodes.isdisjoint(placement.companion_counts(sid)):
+        return nodes  # a doubt must not separate companions
+    return LIKELY_LACK.keep(placement, sid, nodes) or CERTAIN_LACK.keep(placement, sid, nodes) or nodes
+
+
+def _keep_without_outage(sid: str, nodes: frozenset[str], placement: Placement) -> frozenset[str]:
+    """Keep the nodes on which a healthy service and its companions are expected to run soon after a move."""
+    return UPGRADE.keep(placement, sid, LIKELY_LACK.keep(placement, sid, nodes))
+
+
+def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:
+    """Return the node with the highest count, of equals the first by name; "" if none of the nodes has a count."""
+    counted = [node for node in nodes if counts.get(node)]
+    return min(counted, key=lambda node: (-counts[node], node), default="")
+
+
+_ROUNDING_FACTOR = 1e15
+"""Imbalances are compared to 15 decimal places; differences beyond that are rounding errors."""
+
+Bundles: TypeAlias = Iterator[tuple[str, Sequence[str], str]]
+"""Each bundle: its first service, all its services, and their node."""
+
+
+class RebalanceMove(NamedTuple):
+    """A move to command, and the imbalance before and after it."""
+
+    sid: str
+    target: str
+    before: float
+    after: float
+
+
+class Move(NamedTuple):
+    """The move of a bundle, named by its first service. ``source`` and ``target`` are indices of nodes."""
+
+    sid: str
+    source: int
+    target: int
+    source_decrease: tuple[int, int]
+    """How much the processor load and the memory load of the source decrease."""
+    target_increase: tuple[int, int]
+    """How much those of the target increase."""
+
+
+def rebalance(
+    settings: Settings,
+    records: Mapping[str, ServiceRecord],
+    placement: Placement,
+    imbalanced_rounds: int,
+    *,
+    move_pending: bool,
+    pinned: Container[str] = (),
+) -> tuple[int, RebalanceMove | None]:
+    """Check the balance in one round.
+
+    Returns for how many rounds an imbalance has now lasted without a move, and the move to command, if any.
+    ``imbalanced_rounds`` is the number returned by the previous round, 0 at first. ``move_pending``: a command to move
+    a service is pending. ``pinned``: the services that must not be moved.
+    """
+    if not settings.rebalance or placement.load.scheduler == "basic":
+        return 0, None
+    if move_pending or any(record.state in {"migrate", "relocate"} for record in records.values()):
+        return imbalanced_rounds, None
+    before = imbalance(_node_loads(*placement.load.loads_to_balance()))
+    if before < settings.rebalance_threshold or not before:
+        return 0, None
+    if imbalanced_rounds + 1 < settings.rebalance_hold_rounds:
+        return imbalanced_rounds + 1, None
+    return 0, _find_worthwhile_move(settings, _bundles(records, placement, pinned), placement, before)
+
+
+def _find_worthwhile_move(
+    settings: Settings, bundles: Bundles, placement: Placement, before: float
+) -> RebalanceMove | None:
+    """The best move, if it reduces the imbalance by at least the margin."""
+    cpu, mem = placement.load.loads_to_balance()
+    moves = list(_possible_moves(bundles, placement, cpu, mem))
+    if not moves:
+        return None
+    loads = _node_loads(cpu, mem)
+    move = (
+        _choose_most_even(moves, loads)
+        if settings.rebalance_method == "bruteforce"
+        else _choose_by_topsis(moves, cpu, mem)
+    )
+    after = imbalance_after(move, loads)
+    if (before - after) / before < settings.rebalance_margin:
+        return None
+    return RebalanceMove(move.sid, placement.load.nodes[move.target], before, after)
+
+
+def _node_loads(cpu: Loads, mem: Loads) -> Loads:
+    """The load of each node: the sum of processor and memory load. Only the proportions between nodes matter."""
+    return Loads(map(int.__add__, cpu.loads, mem.loads))
+
+
+def imbalance(loads: Loads) -> float:
+    """The standard deviation of the loads divided by their mean; 0 if there is no load."""
+    return _relative_deviation(len(loads.loads), loads.total, loads.squares)
+
+
+def imbalance_after(move: Move, loads: Loads) -> float:
+    """The imbalance after a move, without digits that are rounding errors."""
+    source, target = loads.loads[move.source], loads.loads[move.target]
+    decrease, increase = sum(move.source_decrease), sum(move.target_increase)
+    squares = loads.squares - decrease * (2 * source - decrease) + increase * (2 * target + increase)
+    deviation = _relative_deviation(len(loads.loads), loads.total - decrease + increase, squares)
+    return trunc(_ROUNDING_FACTOR * deviation) / _ROUNDING_FACTOR
+
+
+def _relative_deviation(count: int, total: int, squares: int) -> float:
+    return sqrt((count * squares - total * total) / (total * total)) if total else 0.0
+
+
+def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loads) -> Iterator[Move]:
+    """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
+    indices = {node: index for index, node in enumerate(placement.load.nodes)}
+    for sid, bundle, source in bundles:
+        equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
+        preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
+        preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
+        shares = placement.load.shares(placement.load.demand(bundle))
+        source_index = indices[source]
+        cpu_share, mem_share = shares[source_index]
+        # The node's load cannot decrease by more than was measured on it.
+        decrease = min(cpu_share, cpu.loads[source_index]), min(mem_share, mem.loads[source_index])
+        for target in sorted(preferred - placement.avoided_nodes(sid) - {source}):
+            yield Move(sid, source_index, indices[target], decrease, shares[indices[target]])
+
+
+def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned: Container[str]) -> Bundles:
+    for leader in sorted(
+        {placement.rules.leader_of(sid) for sid, record in records.items() if record.state == "started"}
+    ):
+        bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
+        source = records[bundle[0]].node
+        places = {(records[sid].state, records[sid].node) for sid in bundle}
+        can_move = placement.can_start_again(leader) and not any(sid in pinned for sid in bundle)
+        if source in placement.online and places == {("started", source)} and can_move:
+            yield bundle[0], bundle, source
+
+
+def _choose_most_even(moves: Sequence[Move], loads: Loads) -> Move:
+    """The move that results in the smallest imbalance."""
+    return min((imbalance_after(move, loads), move) for move in moves)[1]
+
+
+def _choose_by_topsis(moves: Sequence[Move], cpu: Loads, mem: Loads) -> Move:
+    """The move after which the nodes' loads have the best TOPSIS score."""
+    scores = topsis_scores(
+        [
+            cpu.criteria_after_move(move.source, move.source_decrease[0], move.target, move.target_increase[0])
+            for move in moves
+        ],
+        [
+            mem.criteria_after_move(move.source, move.source_decrease[1], move.target, move.target_increase[1])
+            for move in moves
+        ],
+    )
+    return min(zip((-score for score in scores), moves, strict=True))[1]

@@ -1,0 +1,287 @@
+"""The master's round: from the documents as they were read to the documents as they should be.
+
+Pure: the same snapshot and observations give the same decision. A decision is written in one transaction, on condition
+that every document to write is still as it was read.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from msgspec.structs import replace
+
+from hacore.core.documents.schema import (
+    ADMITTED,
+    COMMANDS,
+    NOT_RUNNING_STATES,
+    RESOURCES,
+    STATUS,
+    UNREADABLE,
+    Command,
+    admitted_of,
+    dump,
+    status_summary_of,
+)
+from hacore.core.documents.validation import keep_unread_parts
+from hacore.core.manager import commands, disarm_steps, nodes, services
+from hacore.core.manager.admission import admit
+from hacore.core.manager.commands import find_due_stops
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.dependencies import note_dependent_stops
+from hacore.core.manager.placement.selection import rebalance
+from hacore.core.manager.round_state import Event, NodeObservations, RoundState
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
+from hacore.core.protocol.table import CompiledTable, Table
+
+_BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
+"""By table: the module with its facts and actions."""
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """The result of a round: documents to write, the revisions on which they are based, and events to report."""
+
+    writes: Mapping[str, JSON]
+    basis: Mapping[str, int]
+    events: tuple[Event, ...]
+    node_to_fence: str
+    """A marked node whose lock may be taken now; "" if there is none, or if there are documents to write first."""
+    node_to_power_off: str
+    """A node to power off now; "" if there is none, or if there are documents to write first."""
+    row_decisions: tuple[RowDecision, ...] = ()
+    """The rows that changed records, nodes and the disarm request."""
+    confirmed_off: frozenset[str] = frozenset()
+    """Nodes that an operator has just confirmed to be off. ``basis`` has the revisions of their locks."""
+    holders: frozenset[str] = frozenset()
+    """Nodes whose earlier power-offs no longer count: see :meth:`RoundState.forget_power_off`."""
+
+
+NO_DECISION = Decision({}, {}, (), "", "")
+"""The decision of a master that does not consider its own node online: no changes."""
+
+
+def can_be_master(
+    own_node: str, snapshot: Snapshot, observations: NodeObservations, cache: DecisionCache | None = None
+) -> bool:
+    """Whether the CRM of this node may become master: there is work, and the node is not about to be fenced.
+
+    It may nevertheless if all other nodes are lost or marked, too, because then no CRM would complete that fencing.
+    """
+    round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache=cache)
+    status = round_state.status
+    marked = {record.node for record in status.services.values() if record.state == "fence"}
+    is_last_choice = round_state.members <= observations.lost | marked
+    return (own_node not in marked or is_last_choice) and has_work(round_state)
+
+
+def has_work(round_state: RoundState) -> bool:
+    """Whether there is anything to manage, so that a master is needed."""
+    status = round_state.status
+    if round_state.resources:
+        return True
+    if status.master not in {"", round_state.own_node} and round_state.node_state(status.master) == "online":
+        return False  # that master does the remaining work
+    stale_maintenance = any(
+        state == "maintenance" and node not in status.maintenance for node, state in status.nodes.items()
+    )
+    return bool(status.services or round_state.commands.queue or status.disarm or stale_maintenance)
+
+
+def has_pending_work(snapshot: Snapshot) -> bool:
+    """Whether a master has continuous work, beyond the execution of occasional commands."""
+    summary = status_summary_of(snapshot)
+    return bool(snapshot[RESOURCES].value or summary.services or summary.disarm)
+
+
+def decide(
+    own_node: str,
+    snapshot: Snapshot,
+    observations: NodeObservations,
+    tables: Mapping[str, Table] = TABLES,
+    cache: DecisionCache | None = None,
+    *,
+    facts: Mapping[str, ServiceFacts],
+) -> Decision:
+    """Run one round of the master on ``own_node``. Raises DocumentError if a document is malformed.
+
+    ``facts`` must be those of this snapshot: see :mod:`hacore.core.documents.service_facts`.
+    A ``cache`` that is kept from round to round makes this faster; the decision is the same.
+    """
+    round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache)
+    round_state.facts, round_state.tables = facts, {name: _compile(tables[name]) for name in _BINDINGS}
+    return run_round(round_state)
+
+
+@functools.cache
+def _compile(table: Table) -> CompiledTable[Any]:
+    module = _BINDINGS[table.name]
+    return CompiledTable(table, module.FACTS, module.ACTIONS)
+
+
+def run_round(round_state: RoundState) -> Decision:
+    """Run the round on a new state that has its ``facts`` and ``tables``. Raises DocumentError."""
+    observations, round_state.status.master = round_state.observations, round_state.own_node
+    nodes.step_all(round_state)
+    if round_state.own_node not in observations.online:
+        return NO_DECISION
+    if not observations.repeated:
+        round_state.forget_failures()
+        round_state.count_failing_checks()
+    _update_records(round_state)
+    _note_replicas(round_state)
+    commands.drain(round_state)
+    commands.forget_awaited_nodes(round_state)
+    disarm_steps.step(round_state)
+    round_state.note_moves()
+    if round_state.status.disarm is None and not observations.repeated:
+        _rebalance(round_state)
+    _step_services(round_state)
+    commands.refuse_unhandled(round_state)
+    commands.cancel_futile_moves(round_state)
+    return _build_decision(round_state)
+
+
+def _update_records(round_state: RoundState) -> None:
+    """Admit changes, create records for new services, and remove those of services that are no longer managed.
+
+    Records are created and removed once per round, and not while the cluster is disarmed.
+    """
+    if round_state.status.is_disarming() or round_state.observations.repeated:
+        admit(round_state, ())
+        return
+    records, table = round_state.status.services, round_state.tables["service"].table
+    managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
+    removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
+    for sid in removed:
+        del records[sid]
+    for sid in admit(round_state, managed - records.keys()):
+        records[sid] = round_state.new_record(sid, table.initial, round_state.resources[sid].node)
+        if table.states_by_name[table.initial].parent:  # a phase: records must not stay there
+            services.step(round_state, sid)
+    for sid in removed:
+        round_state.add_event(
+            "service_removed", sid=sid, reason="ignored" if sid in round_state.resources else "unconfigured"
+        )
+
+
+def _note_replicas(round_state: RoundState) -> None:
+    """Publish the replicated data of each service. A master that lacks a driver keeps what another has published."""
+    status, facts = round_state.status, round_state.facts
+    kept = {
+        sid: names for sid, names in status.replicas.items() if sid in facts and UNKNOWN_USE in facts[sid].held_uses
+    }
+    status.replicas = kept | {sid: list(found.replicas) for sid, found in facts.items() if found.replicas}
+
+
+def _rebalance(round_state: RoundState) -> None:
+    """Command the move that evens out the load, if the imbalance has lasted long enough. Happens once per round."""
+    if not round_state.settings.rebalance or round_state.has_outdated_usage():
+        return
+    status = round_state.status
+    imbalanced_rounds, move = rebalance(
+        round_state.settings,
+        status.services,
+        round_state.placement,
+        0 if round_state.observations.elected else status.imbalanced_rounds,
+        move_pending=any(command.is_move for command in round_state.pending.values()),
+        pinned={sid for sid, resource in round_state.resources.items() if not resource.rebalance},
+    )
+    status.imbalanced_rounds = imbalanced_rounds
+    if move:
+        how = "migrate" if round_state.facts[move.sid].can_migrate else "relocate"
+        before, after = f"{move.before:.2f}", f"{move.after:.2f}"
+        round_state.add_event("rebalance", how=how, sid=move.sid, target=move.target, before=before, after=after)
+        command = Command(0, f"{how} {move.sid} {move.target}")
+        commands.request_move(round_state, move.sid, command, move.target)
+
+
+def _step_services(round_state: RoundState) -> None:
+    """Take steps with all services, in the order of rank and id, until no state changes; then mark nodes for fencing.
+
+    Fencing takes precedence. If a node was fenced in this round, services that waited for it take their steps first. If
+    another node can be fenced at once, all other services wait until that has happened.
+    """
+    round_state.due_stops = find_due_stops(round_state)
+    note_dependent_stops(round_state)
+    round_state.begin_steps()
+    for sid in sorted(round_state.restarting):  # in one go, so that no other service takes its place
+        while _step_service(round_state, sid) and round_state.status.services[sid].state in NOT_RUNNING_STATES:
+            pass
+    records = round_state.status.services
+    sids = sorted(records)
+    if round_state.budget.ranks:
+        sids.sort(key=round_state.budget.rank)
+    if round_state.observations.repeated:
+        for sid in [sid for sid in sids if records[sid].state == "fence"]:
+            _step_service(round_state, sid)
+        if nodes.mark_nodes(round_state):
+            return
+    while True:
+        changed = [sid for sid in sids if _step_service(round_state, sid)]
+        if nodes.mark_nodes(round_state) or not changed:
+            return
+
+
+def _step_service(round_state: RoundState, sid: str) -> bool:
+    """Take one step with a service. Returns whether its state has changed."""
+    before = round_state.status.services[sid].state
+    if before == UNREADABLE or sid not in round_state.resources or round_state.can_skip(sid):
+        return False
+    if before == "freeze" and not round_state.is_managed(sid) and not round_state.status.is_disarming():
+        return False  # a thaw would stop it
+    services.step(round_state, sid)
+    return round_state.status.services[sid].state != before
+
+
+def _dump_status(round_state: RoundState) -> JSON:
+    raw = round_state.snapshot[STATUS].value or {}
+    services = _dump_changed(round_state.status.services, round_state.original[0], raw.get("services", {}))
+    return {**dump(replace(round_state.status, services={})), **({"services": services} if services else {})}
+
+
+def _dump_resources(round_state: RoundState) -> JSON:
+    return _dump_changed(round_state.resources, round_state.original[1], round_state.snapshot[RESOURCES].value or {})
+
+
+def _dump_changed(values: Mapping[str, object], original: Mapping[str, object], raw: Mapping[str, JSON]) -> JSON:
+    """Encode the values for the store. Unchanged values are taken from the document as it was read."""
+    return {key: raw[key] if value is original.get(key) else dump(value) for key, value in values.items()}
+
+
+def _is_changed(key: str, stored: JSON, value: JSON) -> bool:
+    """Whether writing ``value`` would change the document. Fields of a newer version are kept, so they do not count."""
+    if stored is None:
+        return key == STATUS
+    return bool(value != stored and keep_unread_parts(key, stored, stored, value) != stored)
+
+
+def _build_decision(round_state: RoundState) -> Decision:
+    written = {
+        STATUS: _dump_status(round_state),
+        RESOURCES: _dump_resources(round_state),
+        COMMANDS: dump(round_state.commands),
+    }
+    writes = {key: value for key, value in written.items() if _is_changed(key, round_state.snapshot[key].value, value)}
+    if round_state.admitted != round_state.cache.read(round_state.snapshot, ADMITTED, admitted_of):
+        writes[ADMITTED] = dump(round_state.admitted)
+    for node in round_state.released_nodes:
+        writes[agent_lock_key(node)] = (
+            Lock.from_document(round_state.snapshot[agent_lock_key(node)]).release().to_document()
+        )
+    nodes_down = sorted(round_state.fenced | round_state.powered_off)
+    basis = {key: round_state.snapshot[key].revision for key in (*writes, STATUS, *map(agent_lock_key, nodes_down))}
+    return Decision(
+        writes=writes,
+        basis=basis,
+        events=tuple(sorted(round_state.events, key=lambda event: event.after_round)),
+        node_to_fence="" if writes else nodes.next_to_fence(round_state),
+        node_to_power_off="" if writes else nodes.next_to_power_off(round_state),
+        row_decisions=tuple(round_state.row_decisions),
+        holders=frozenset(round_state.holders),
+        confirmed_off=frozenset(round_state.powered_off - round_state.observations.powered_off),
+    )

@@ -1,0 +1,394 @@
+"""The state of one round of the master: the documents as read, the observations of the nodes, and a working copy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Self
+
+from msgspec.structs import replace
+
+from hacore.core.documents.node_reports import DEFECTS_REPORT, has_outdated_report
+from hacore.core.documents.rules import CompiledRules
+from hacore.core.documents.schema import (
+    ADMITTED,
+    DYNAMIC_STATS,
+    RELEASE_MODES,
+    SETTINGS,
+    UNREADABLE,
+    Admitted,
+    Command,
+    Commands,
+    LrmStatus,
+    NodeFailure,
+    Refusal,
+    Resource,
+    ServiceRecord,
+    Settings,
+    Status,
+    admitted_of,
+    commands_of,
+    members_of,
+    settings_of,
+    working_copy,
+)
+from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
+from hacore.core.manager.placement.capacity import Budget
+from hacore.core.manager.placement.filters import Placement, may_be_evicted
+from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
+from hacore.core.protocol.table import CompiledTable, Match
+
+MAX_REFUSALS = 10
+NO_LRM = LrmStatus()
+
+
+@dataclass(frozen=True, slots=True)
+class NodeObservations:
+    """What a CRM has observed of the nodes, on its own clock. Code in this package never reads a clock itself."""
+
+    online: frozenset[str] = frozenset()
+    """Nodes whose heartbeat was seen to change within ``offline_s``, or that are returning from a store outage."""
+    departed: frozenset[str] = frozenset()
+    """Nodes that have shut down in order. They are not online."""
+    lost: frozenset[str] = frozenset()
+    """Nodes whose heartbeat has not changed for at least ``offline_delay_s``."""
+    overdue: frozenset[str] = frozenset()
+    """Those of them whose heartbeat has not changed for at least ``reboot_s``."""
+    gone_long: frozenset[str] = frozenset()
+    """Nodes whose heartbeat has not changed for an hour."""
+    expired: frozenset[str] = frozenset()
+    """Nodes whose lock is free or has expired."""
+    power_off_requested: frozenset[str] = frozenset()
+    """Nodes whose power-off was requested since their lock was written last."""
+    powered_off: frozenset[str] = frozenset()
+    """Those of them that are verified to be off."""
+    fresh_failures: frozenset[NodeFailure] = frozenset()
+    """Failures after which no move may be tried yet."""
+    overcome_failures: frozenset[NodeFailure] = frozenset()
+    """Failures after which the node has been online for long enough that services may return to it."""
+    forgotten_failures: frozenset[NodeFailure] = frozenset()
+    """Failures after which the node has been online for so long that they no longer count."""
+    failing_checks: frozenset[NodeFailure] = frozenset()
+    """The node checks that are failing on online nodes."""
+    elected: bool = False
+    """Whether this CRM has become master in this round."""
+    repeated: bool = False
+    """Whether this is a further decision of the same round: the nodes have already taken their steps."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """Something worth reporting to operators. No decision depends on it."""
+
+    kind: str
+    fields: Mapping[str, JSON]
+    after_round: bool = False
+    """Whether the event is reported at the end of the round."""
+
+
+@dataclass(slots=True)
+class RoundState:
+    """The state of a round: the documents as read, and ``status`` and ``resources`` as a working copy."""
+
+    own_node: str
+    snapshot: Snapshot
+    observations: NodeObservations
+    status: Status
+    """Its records are replaced by :meth:`set_record`, never changed in place."""
+    rules: CompiledRules
+    cache: DecisionCache
+    resources: dict[str, Resource]
+    """Replaced by :meth:`configure`, never changed in place."""
+    admitted: dict[str, Admitted]
+    settings: Settings
+    members: frozenset[str]
+    commands: Commands
+    original: tuple[Mapping[str, ServiceRecord], Mapping[str, Resource]]
+    """Records and resources as they were read."""
+    lrms: dict[str, LrmStatus]
+    fenced: frozenset[str]
+    """Nodes whose lock is held for fencing."""
+    tables: Mapping[str, CompiledTable[Any]] = field(default_factory=dict)
+    """By name; only decisions need them."""
+    facts: Mapping[str, ServiceFacts] = field(default_factory=dict)
+    """By service; only decisions need them."""
+    pending: dict[str, Command] = field(default_factory=dict)
+    """This round's command to each service, until a row takes it."""
+    fence_commands: dict[str, Command] = field(default_factory=dict)
+    """This round's commands to fence a node."""
+    disarm_command: Command | None = None
+    """This round's command to disarm or to arm, until a row takes it."""
+    powered_off: set[str] = field(default_factory=set)
+    """Nodes that are verified to be off, and whose lock has not been written since."""
+    due_stops: frozenset[str] = frozenset()
+    """The services that a shutdown of the cluster stops now."""
+    restarting: set[str] = field(default_factory=set)
+    """The dependents whose stop has just succeeded. They keep their memory: see
+    :mod:`hacore.core.manager.dependencies`."""
+    holders: set[str] = field(default_factory=set)
+    """Nodes that were found in this round to have a service that was moved there without hacore."""
+    new_failures: set[NodeFailure] = field(default_factory=set)
+    """The failures that were counted in this decision."""
+    released_nodes: list[str] = field(default_factory=list)
+    """Nodes whose lock is freed, because everything that required their fencing is decided."""
+    events: list[Event] = field(default_factory=list)
+    row_decisions: list[RowDecision] = field(default_factory=list)
+    """The rows that have changed something in this round so far."""
+    _placement: Placement | None = None
+    _budget: Budget | None = None
+    _conditions: dict[str, NodeCondition] = field(default_factory=dict)
+
+    @classmethod
+    def from_snapshot(
+        cls, own_node: str, snapshot: Snapshot, observations: NodeObservations, cache: DecisionCache | None = None
+    ) -> Self:
+        """Begin a round on a snapshot. Raises DocumentError if a document is malformed."""
+        cache = cache or DecisionCache()
+        status = cache.status(snapshot)
+        resources = cache.resources(snapshot)
+        members = frozenset(members_of(snapshot))
+        nodes = members | set(status.nodes)
+        return cls(
+            own_node=own_node,
+            snapshot=snapshot,
+            observations=observations,
+            status=working_copy(status),
+            rules=cache.rules(snapshot, members),
+            cache=cache,
+            resources=dict(resources),
+            admitted=dict(cache.read(snapshot, ADMITTED, admitted_of)),
+            settings=cache.read(snapshot, SETTINGS, settings_of),
+            members=members,
+            commands=commands_of(snapshot),
+            original=(status.services, resources),
+            lrms={node: cache.lrm(snapshot, node) for node in nodes},
+            powered_off=set(observations.powered_off),
+            fenced=frozenset(
+                node for node in nodes if Lock.from_document(snapshot[agent_lock_key(node)]).owner == FENCING_OWNER
+            ),
+        )
+
+    @property
+    def budget(self) -> Budget:
+        """The sizes and priorities of the documents as read."""
+        if self._budget is None:
+            self._budget = self.cache.budget(self.snapshot, self.rules)
+        return self._budget
+
+    @property
+    def placement(self) -> Placement:
+        """The current placement of all services. Computed on first use; :meth:`set_record` keeps it up to date."""
+        if self._placement is None:
+            overcome = self.observations.overcome_failures
+            self._placement = self.cache.placement(self.snapshot, self.rules, self.status_for_placement(), overcome)
+        return self._placement
+
+    def status_for_placement(self) -> Status:
+        """Return the status as if the nodes whose fencing is requested were already marked."""
+        return replace(self.status, nodes=self.status.nodes | dict.fromkeys(self.fence_commands, "fence"))
+
+    def can_stay(self, sid: str, record: ServiceRecord) -> bool:
+        """Whether :func:`placement.choose_node` would certainly let the service stay on its node.
+
+        A shortcut for most services: their node is online, and no rule, filter or maintenance calls for another one.
+        """
+        return (
+            self.node_condition(record.node).online
+            and not record.maintenance_node
+            and sid not in self.rules.affected_services
+            and not may_be_evicted(sid, self.resources[sid], self.rules)
+        )
+
+    def node_condition(self, node: str) -> NodeCondition:
+        """The current condition of a node."""
+        if node not in self._conditions:
+            is_defective = bool(DEFECTS_REPORT.read(self.snapshot, node))
+            state, must_fence = self.node_state(node), is_defective or node in self.fence_commands
+            condition = NodeCondition(
+                online=state == "online" and not must_fence,
+                in_maintenance=state == "maintenance",
+                is_maintenance_requested=node in self.status.maintenance,
+                lost=node in self.observations.lost or node not in self.status.nodes or must_fence,
+                overdue=is_defective or node in self.observations.overdue,
+                fenced=node in self.fenced,
+                powered_off=node in self.powered_off,
+                lrm=self.lrm(node),
+            )
+            self._conditions[node] = self.cache.intern_condition(node, condition)
+        return self._conditions[node]
+
+    def begin_steps(self) -> None:
+        """Prepare for the steps of services: everything that all of them depend on is final now."""
+        disarm = self.status.disarm and replace(self.status.disarm)
+        basis = (self.tables["service"], self.rules, self.settings, disarm, self.status.held_back, self.due_stops)
+        self.cache.set_skip_basis(basis)
+
+    def can_skip(self, sid: str) -> bool:
+        """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""
+        last, record = self.cache.skipped_steps.get(sid), self.status.services[sid]
+        return (
+            last is not None
+            and last.record is record
+            and last.resource is self.resources[sid]
+            and last.condition is self.node_condition(record.node)
+            and (last.version_of is None or last.version_of(self.placement, sid) == last.version)
+            and sid not in self.pending
+            and sid not in self.status.dependent_stops
+        )
+
+    def add_skipped_step(self, sid: str, version_of: VersionFunction | None) -> None:
+        """Record that a step changed nothing; ``version_of`` shows how far it depended on the placement."""
+        if sid in self.status.dependent_stops:
+            return
+        record = self.status.services[sid]
+        version = version_of(self.placement, sid) if version_of else ()
+        condition = self.node_condition(record.node)
+        self.cache.skipped_steps[sid] = SkippedStep(record, self.resources[sid], condition, version_of, version)
+
+    def invalidate_nodes(self) -> None:
+        """Discard the placement and the conditions of nodes, because the state of a node has changed."""
+        self._placement = None
+        self._conditions.clear()
+
+    def forget_power_off(self, holder: str) -> None:
+        """Stop counting the node as powered off."""
+        # It may have booted and received a service since it was off, without writing its lock.
+        self.holders.add(holder)
+        self.powered_off.discard(holder)
+        self.invalidate_nodes()
+
+    def set_record(self, sid: str, record: ServiceRecord) -> None:
+        """Replace the service's record."""
+        self.status.services[sid] = record
+        if self._placement is not None:
+            self._placement.set_record(sid, record)
+
+    def cancel_move(self, sid: str, reason: str) -> None:
+        """Ask the service's LRM to abort its live move, if it has one."""
+        record = self.status.services.get(sid)
+        if record and record.state == "migrate" and not record.cancellation:
+            self.set_record(sid, replace(record, cancellation=reason))
+            self.add_event("move_cancelled", sid=sid, target=record.target, reason=reason)
+
+    def can_move_live(self, sid: str) -> bool:
+        """Whether the service and its companions can all move without a new start."""
+        return all(self.facts[it].can_migrate for it in self.rules.companions(sid) if it in self.facts)
+
+    def add_failure(self, node: str, sid: str = "") -> None:
+        """Count a failure of the node, or of a start or move there. Placement considers it in later decisions."""
+        self.new_failures.add(NodeFailure(node, sid))
+        counts = self.status.failures.get(node, {})
+        self.status.failures = {**self.status.failures, node: {**counts, sid: counts.get(sid, 0) + 1}}
+
+    def count_failing_checks(self) -> None:
+        """Count a failing check as a failure of its node; again only if services were already allowed to return."""
+        delayed = self.status.node_failures() - self.observations.overcome_failures
+        for failure in sorted(self.observations.failing_checks - delayed):
+            self.add_failure(*failure)
+
+    def forget_failures(self) -> None:
+        """Remove the failures that no longer count, and those of nodes that were removed."""
+        forgotten = self.observations.forgotten_failures
+        failures = {
+            node: {sid: count for sid, count in counts.items() if NodeFailure(node, sid) not in forgotten}
+            for node, counts in self.status.failures.items()
+            if node in self.status.nodes
+        }
+        self.status.failures = {node: counts for node, counts in failures.items() if counts}
+
+    def configure(self, sid: str, **changes: str) -> None:
+        """Change the service's configuration."""
+        self.resources[sid] = replace(self.resources[sid], **changes)
+
+    def lrm(self, node: str) -> LrmStatus:
+        return self.lrms.get(node) or NO_LRM
+
+    def get_requested_state(self, sid: str) -> str:
+        """Return the configured state, unless a shutdown of the cluster or a dependency stops the service."""
+        if sid in self.due_stops:
+            return "disabled"
+        state = self.resources[sid].state
+        return "stopped" if state == "started" and sid in self.status.dependent_stops else state
+
+    def is_managed(self, sid: str) -> bool:
+        return sid in self.resources and self.resources[sid].state != "ignored"
+
+    def note_moves(self) -> None:
+        """Note the measured usage as outdated while a service moves: it would cause further moves, to and fro."""
+        is_used = self.settings.rebalance and self.settings.scheduler == "dynamic"
+        if is_used and any(record.state in {"migrate", "relocate"} for record in self.status.services.values()):
+            self.status.outdated_usage = self.snapshot[DYNAMIC_STATS].revision
+
+    def has_outdated_usage(self) -> bool:
+        """Whether the scheduler would use figures from before the end of the last move."""
+        revision = self.snapshot[DYNAMIC_STATS].revision
+        return self.settings.scheduler == "dynamic" and (
+            0 < revision == self.status.outdated_usage
+            or has_outdated_report(self.snapshot, self.status.services, self.online())
+        )
+
+    def must_keep(self, record: ServiceRecord) -> bool:
+        """Whether a service that is no longer managed keeps its record for now.
+
+        If the service is added again, the nodes search for it. That search would miss a service in the middle of a live
+        move, and a frozen one on a lost node, because the lock of that node is free.
+        """
+        lrm = self.lrm(record.node)
+        if record.state == UNREADABLE:
+            return True
+        if record.request_id in lrm.results:
+            return False
+        if record.state == "freeze":
+            is_released = lrm.mode in RELEASE_MODES and lrm.generation == record.generation
+            return is_released and record.node not in self.powered_off
+        return record.state == "migrate" and record.node not in self.find_ended_nodes()
+
+    def collect_reports(self, request_id: str, home: str) -> dict[str, str]:
+        """The answers of all nodes but ``home`` to a search; "" if there is none yet. Raises DocumentError."""
+        nodes = (self.members | self.status.nodes.keys()) - self.find_ended_nodes() - {home}
+        return {node: self.cache.presence(self.snapshot, node).get(request_id, "") for node in sorted(nodes)}
+
+    def find_ended_nodes(self) -> frozenset[str]:
+        """The lost nodes whose guarded services have ended. Another lost node may still run a removed service."""
+        return self.observations.lost & (self.observations.expired | self.fenced | self.powered_off)
+
+    def node_state(self, node: str) -> str:
+        return self.status.nodes.get(node, "unknown")
+
+    def online(self) -> list[str]:
+        """The nodes on which services may be placed."""
+        return self.status.online_nodes()
+
+    def add_decision(self, match: Match, subject: str) -> None:
+        """Record that a row has changed something."""
+        self.row_decisions.append(RowDecision(match.row.id, subject, match.true_facts))
+
+    def add_event(self, kind: str, **fields: JSON) -> None:
+        self.events.append(Event(kind, fields))
+
+    def new_request_id(self) -> str:
+        """Return a request id that no master has used before. Only one master at a time can write the counter."""
+        self.status.last_request_id += 1
+        return str(self.status.last_request_id)
+
+    def explain_no_maintenance(self, node: str) -> str:
+        """Return why maintenance cannot be requested for the node; "" if it can."""
+        return "" if node in self.members else f"{node} is not a node of this cluster"
+
+    def refuse(self, command: Command, reason: str) -> None:
+        """Refuse a command, and publish the reason for the operator."""
+        self.add_event("command_refused", id=command.id, command=command.text, reason=reason)
+        refusal = Refusal(command.id, command.text, reason, command.queued_at_s)
+        self.status.refusals = [*self.status.refusals, refusal][-MAX_REFUSALS:]
+
+    def leave_untaken(self, sid: str, command: Command, reason: str) -> None:
+        """Refuse a command that no row has taken. A stop becomes the requested state instead, without its timeout."""
+        if not (command.is_stop and self.is_managed(sid)):
+            self.refuse(command, reason)
+        elif self.resources[sid].state == "started":
+            self.configure(sid, state="stopped")
+
+    def new_record(self, sid: str, state: str, node: str) -> ServiceRecord:
+        self.add_event("service_added", sid=sid, node=node)
+        return ServiceRecord(state, node, self.new_request_id())

@@ -1,0 +1,384 @@
+"""The service table's facts and actions, and the step of one record through the table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from hacore.core.documents.checks import is_ready
+from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
+from hacore.core.manager.decision_cache import VersionFunction
+from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
+from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.round_state import RoundState
+from hacore.core.protocol.table import Action, CompiledTable, Fact, Row
+from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
+from hacore.core.protocol.tables import service_table as table
+
+NodeChooser: TypeAlias = Callable[..., str]
+"""A function with the arguments of :func:`choose_node`."""
+
+_NO_COMMAND = [""]
+_LEAVING_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
+"""States in which a service leaves the node to which it returns after maintenance."""
+_STRATEGY_BY_STATE: dict[str, Strategy] = {"new": "best", "request_start": "best", "recovery": "best"}
+
+
+class ServiceStep:
+    """One step of a service: ``old`` is its record before the step, ``new`` the record after it."""
+
+    __slots__ = (
+        "_reports",
+        "answer",
+        "chosen_node",
+        "command",
+        "condition",
+        "new",
+        "old",
+        "resource",
+        "round_state",
+        "sid",
+        "verb",
+        "version_of",
+    )
+
+    def __init__(self, round_state: RoundState, sid: str) -> None:
+        self.round_state, self.sid = round_state, sid
+        self.old = self.new = round_state.status.services[sid]
+        self.resource: Resource = round_state.resources[sid]
+        self.condition = round_state.node_condition(self.old.node)
+        self.answer = self.condition.lrm.results.get(self.old.request_id, "")
+        has_started = (self.old.state, self.answer) == ("started", "success")
+        if has_started and not is_ready(self.condition.lrm.health.get(self.old.request_id, {})):
+            self.answer = ""  # a start lasts until the service is healthy
+        self.command = round_state.pending[sid].text.split() if sid in round_state.pending else _NO_COMMAND
+        self.verb = self.command[0]
+        self.chosen_node: str | None = None
+        """The node that placement has chosen, if that was needed."""
+        self.version_of: VersionFunction | None = None
+        """How far the result depends on the placement of other services."""
+        self._reports: dict[str, str] | None = None
+
+    @property
+    def requested_state(self) -> str:
+        return self.round_state.get_requested_state(self.sid)
+
+    def is_commanded_to(self, verb: str) -> bool:
+        """Whether the pending command is ``verb``, to an online node other than the service's own."""
+        return (
+            self.verb == verb
+            and self.command[2] != self.old.node
+            and self.round_state.node_condition(self.command[2]).online
+        )
+
+    def is_allowed_to(self, verb: str) -> bool:
+        """The same, if the node passes the filters. APART was checked when the command became pending."""
+        if not self.is_commanded_to(verb):
+            return False
+        return bool(self.round_state.placement.keep_passing(self.sid, frozenset({self.command[2]}), without=(APART,)))
+
+    def lacks_room(self) -> bool:
+        may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
+        if may_run or self.requested_state != "started" or self.sid not in self.round_state.budget.wanted:
+            return False
+        if self.sid in self.round_state.restarting:
+            return False
+        placement, self.version_of = self.round_state.placement, Placement.overall_version
+        if self.condition.in_maintenance and (others := placement.available_nodes(self.sid)):
+            return not ROOM.keep(placement, self.sid, others)
+        return not (self.condition.lost or ROOM.keep(placement, self.sid, frozenset({self.old.node})))
+
+    def find_node(self, choose: NodeChooser = choose_node) -> str:
+        """The node that placement chooses for what the service is about to do; "" if there is none.
+
+        The guard of a row chooses; its actions get the same node.
+        """
+        if self.chosen_node is None:
+            self.chosen_node = self._choose_node(choose)
+        return self.chosen_node
+
+    def _choose_node(self, choose: NodeChooser) -> str:
+        strategy, record = _STRATEGY_BY_STATE.get(self.old.state, "stay"), self.old
+        if self.answer in {"failed", "wrong_node"}:
+            strategy, record = "next", replace(record, failed_nodes=[*record.failed_nodes, record.node])
+        if strategy == "stay" and self.round_state.can_stay(self.sid, record):
+            return record.node  # for most services in most rounds
+        placement = self.round_state.placement
+        can_start = placement.can_start_again(self.sid)
+        node = choose(strategy, self.sid, record, placement, failback=self.resource.failback and can_start)
+        if (strategy, node) == ("stay", "") and record.request_id in self.condition.lrm.not_running:
+            node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
+        would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
+        if would_stay_down and not self.round_state.can_move_live(self.sid):
+            node = record.node
+        stays_alone = strategy == "stay" and node == record.node and node not in placement.rival_nodes(self.sid)
+        is_settled = stays_alone and can_start and not placement.depends_on_all_services(self.sid)
+        self.version_of = Placement.related_version if is_settled else Placement.overall_version
+        return node
+
+    @property
+    def reports(self) -> dict[str, str]:
+        """By other node: whether this new service runs there."""
+        if self._reports is None:
+            self._reports = self.round_state.collect_reports(self.old.request_id, self.old.node)
+        return self._reports
+
+    @property
+    def depends_on_reports(self) -> bool:
+        """Whether the step depended on what other nodes report."""
+        return self._reports is not None
+
+    def runs_nowhere_else(self) -> bool:
+        return self.old.arrived or set(self.reports.values()) <= {"absent"}
+
+    def find_elsewhere(self) -> list[str]:
+        """The other nodes on which this new service runs, or may run."""
+        reports = {} if self.old.arrived else self.reports
+        return [node for node, report in reports.items() if report in {"running", "unknown"}]
+
+    def has_failed_cleanup(self) -> bool:
+        problem = self.condition.lrm.problems.get(self.sid)
+        return problem is not None and problem.is_cleanup
+
+    def is_move_paused(self) -> bool:
+        if not self.old.failed_target:
+            return False
+        failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
+        if failure in state.new_failures or failure in state.observations.fresh_failures:
+            return True
+        is_shutting_down = self.condition.in_maintenance and not self.condition.is_maintenance_requested
+        waits_long = self.old.was_stopped_for_move or (self.old.cancellation != "" and not is_shutting_down)
+        return waits_long and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
+
+    def should_move(self, choose: NodeChooser = choose_node) -> bool:
+        return self.find_node(choose) not in {"", self.old.node}
+
+
+FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
+    table.WANT_STARTED: lambda case: case.requested_state == "started",
+    table.WANT_DISABLED: lambda case: case.requested_state == "disabled",
+    table.SUCCEEDED: lambda case: case.answer == "success",
+    table.START_FAILED: lambda case: case.answer in {"failed", "wrong_node"},
+    table.WRONG_NODE: lambda case: case.answer == "wrong_node",
+    table.FOUND_DOWN: lambda case: case.answer == "down",
+    table.UNDETERMINED: lambda case: case.answer == "unknown",
+    table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
+    table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
+    table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.condition.lrm.holders,
+    table.FOLLOWED: lambda case: case.old.followed,
+    table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
+    table.STOP_FAILED: lambda case: case.answer == "stuck",
+    table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
+    table.FENCE_IF_STUCK: lambda case: case.resource.fence_if_stuck,
+    table.ANSWERED: lambda case: case.answer != "",
+    table.START_RECORDED: lambda case: (
+        case.old.running and not (case.old.failed_nodes or case.old.failed_cycles or case.old.released_by)
+    ),
+    table.NODE_ONLINE: lambda case: case.condition.online,
+    table.NODE_LOST: lambda case: case.condition.lost,
+    table.NODE_OVERDUE: lambda case: (
+        case.condition.overdue or (case.condition.lost and case.condition.lrm.mode == "shutdown")
+    ),
+    table.NODE_OFF: lambda case: case.condition.powered_off,
+    table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
+    MAINTENANCE_REQUESTED: lambda case: case.condition.is_maintenance_requested,
+    table.LRM_RESTARTING: lambda case: case.condition.lrm.mode == "restart",
+    table.LRM_ACTIVE: lambda case: case.condition.lrm.mode == "active",
+    table.NEW_RELEASE_REQUESTED: lambda case: (
+        case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
+    ),
+    table.DISARMING: lambda case: case.round_state.status.is_disarming(),
+    SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.status.is_handed_over(),
+    table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
+    table.BETTER_NODE_FOUND: ServiceStep.should_move,
+    table.MOVE_PAUSED: ServiceStep.is_move_paused,
+    table.LIVE_MIGRATABLE: lambda case: case.round_state.facts[case.sid].can_migrate,
+    table.STOP_REQUESTED: lambda case: case.verb == "stop",
+    table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
+    table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to("relocate"),
+    table.CONFIGURED_ELSEWHERE: lambda case: case.resource.node != case.old.node,
+    FENCED: lambda case: case.condition.fenced,
+    table.MAY_RUN_AT_TARGET: lambda case: case.old.target != "",
+    table.NODE_FOUND: lambda case: case.find_node() != "",
+    table.LACKS_ROOM: ServiceStep.lacks_room,
+    table.BLOCKED_REPORTED: lambda case: case.old.blocked_reported,
+    table.STOP_TRIED: lambda case: case.old.stop_tried,
+}
+
+
+def _take_command(case: ServiceStep) -> None:
+    verb, _, argument = case.command
+    if verb == "stop":
+        case.new.timeout_s = float(argument)
+    else:
+        case.new.target = argument
+    del case.round_state.pending[case.sid]
+
+
+def _move_to(case: ServiceStep, node: str) -> None:
+    case.new.node = node
+    case.new.released_by = sorted({*case.old.released_by, case.old.node} - {node})
+    if case.old.state in {"fence", "recovery"}:
+        case.new.recovered = True
+    case.round_state.configure(case.sid, node=node)
+
+
+def _assign_holder(case: ServiceStep) -> None:
+    holder = case.condition.lrm.holders[case.old.request_id]
+    case.round_state.add_event("service_followed", sid=case.sid, node=case.old.node, target=holder)
+    case.round_state.forget_power_off(holder)
+    case.new.followed = True
+    _move_to(case, holder)
+
+
+def _set_new_request_id(case: ServiceStep) -> None:
+    case.new.request_id = case.round_state.new_request_id()
+    case.new.running = False
+
+
+def _clear_failures(case: ServiceStep) -> None:
+    case.new.failed_nodes.clear()
+    case.new.failed_cycles = 0
+
+
+def _record_running(case: ServiceStep) -> None:
+    case.new.running, case.new.released_by = True, []
+    _clear_failures(case)
+
+
+def _record_failed_cycle(case: ServiceStep) -> None:
+    case.new.failed_nodes.clear()
+    case.new.failed_cycles += 1
+    state = case.round_state
+    if state.placement.would_move_companions(case.sid, case.old):  # so these nodes stay avoided while it keeps failing
+        for node in [node for node, counts in state.status.failures.items() if case.sid in counts]:
+            state.add_failure(node, case.sid)
+
+
+def _has_move_interrupted(case: ServiceStep) -> bool:
+    """Whether the failed move may have ended or paused a dependent or a part of the service, as each stop may."""
+    if case.old.state == "relocate":
+        return case.answer in {"stuck", "unknown"} or case.sid in case.round_state.rules.required_by
+    problem = case.condition.lrm.problems.get(case.sid)
+    return case.old.request_id in case.condition.lrm.not_running or bool(problem and problem.has_interrupted)
+
+
+def _record_failed_move(case: ServiceStep) -> None:
+    problem = case.condition.lrm.problems.get(case.sid)
+    case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
+    if case.old.cancellation:
+        case.new.cancellation = case.old.cancellation
+        case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"
+    is_interrupted = _has_move_interrupted(case)
+    case.new.was_stopped_for_move = is_interrupted or case.answer == "failed"
+    failed_targets = {case.old.target}
+    is_target_to_blame = case.old.state == "migrate" and not case.round_state.node_condition(case.old.target).online
+    if (is_interrupted or case.old.cancellation) and not is_target_to_blame:  # another target would be no better
+        failed_targets |= {*case.round_state.online()} - {case.old.node}
+    for node in sorted(failed_targets):
+        case.round_state.add_failure(node, case.sid)
+    if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
+        case.new.failed_nodes.append(case.old.target)
+
+
+def _record_failure(case: ServiceStep) -> None:
+    case.new.failed_nodes.append(case.old.node)
+    case.round_state.add_failure(case.old.node, case.sid)
+
+
+def _set_target(case: ServiceStep) -> None:
+    case.new.target = case.find_node()
+    if case.new.target == case.new.maintenance_node and case.old.state != "request_start":
+        case.round_state.add_event("failback", sid=case.sid, node=case.new.target)
+
+
+def _assign_found_node(case: ServiceStep) -> None:
+    node = case.find_node()
+    case.round_state.add_event("service_recovered", sid=case.sid, node=case.old.node, target=node)
+    _move_to(case, node)
+
+
+ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
+    table.SET_TARGET: _set_target,
+    table.TAKE_COMMAND: _take_command,
+    table.WANT_STOP: lambda case: case.round_state.configure(case.sid, state="stopped"),
+    table.ASSIGN_TARGET_NODE: lambda case: _move_to(case, case.old.target),
+    table.ASSIGN_HOLDER: _assign_holder,
+    table.KEEP_TARGET: lambda case: setattr(case.new, "target", case.old.target),
+    table.ASSIGN_FOUND_NODE: _assign_found_node,
+    table.ADOPT_CONFIGURED_NODE: lambda case: _move_to(case, case.resource.node),
+    table.RECORD_RUNNING: _record_running,
+    table.RECORD_FAILURE: _record_failure,
+    table.RECORD_FAILED_MOVE: _record_failed_move,
+    table.RECORD_FAILED_CYCLE: _record_failed_cycle,
+    table.CLEAR_FAILURES: _clear_failures,
+    table.NEW_REQUEST_ID: _set_new_request_id,
+    table.ACKNOWLEDGE: lambda case: setattr(case.new, "generation", case.condition.lrm.generation),
+    table.REPORT_BLOCKED: lambda case: case.round_state.add_event("recovery_blocked", sid=case.sid, node=case.old.node),
+    table.REPORT_FOUND_ELSEWHERE: lambda case: case.round_state.add_event(
+        "already_running", sid=case.sid, node=case.old.node, elsewhere=" ".join(case.find_elsewhere())
+    ),
+    table.RECORD_ARRIVAL: lambda case: setattr(case.new, "arrived", True),
+    table.RECORD_BLOCKED: lambda case: setattr(case.new, "blocked_reported", True),
+    table.RECORD_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", True),
+    table.CLEAR_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", False),
+    table.RECORD_HOME_NODE: lambda case: setattr(case.new, "maintenance_node", case.old.node),
+}
+
+
+def step(round_state: RoundState, sid: str) -> Row:
+    """Take one step with one record, and continue through phases. Returns the last row that fired."""
+    compiled = round_state.tables["service"]
+    while True:
+        row = _fire(round_state, compiled, sid)
+        if not compiled.table.states_by_name[row.target].parent:
+            return row
+
+
+def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: str) -> Row:
+    case = ServiceStep(round_state, sid)
+    old = case.old
+    match = compiled.find(old.state, case)
+    row = match.row
+    if row.target == old.state and not row.do:
+        if not case.verb and not case.depends_on_reports and not case.is_move_paused():
+            round_state.add_skipped_step(sid, case.version_of)
+        return row
+    round_state.add_decision(match, sid)
+    before, after = (compiled.table.states_by_name[state].public_name for state in (row.state, row.target))
+    case.new = _next_record(round_state, old, row, changed=before != after)
+    if old.state in {"started", "request_stop", "stopped"} and case.answer not in {"", "unknown"}:
+        case.new.recovered = False  # its LRM has removed a stale lock, so any lock is a later one
+    for action in row.do:
+        compiled.actions[action](case)
+    if case.new.node == case.new.maintenance_node and case.new.state.partition(".")[0] not in _LEAVING_STATES:
+        case.new.maintenance_node = ""  # it has returned, or could not leave
+    round_state.set_record(sid, case.new)
+    if before != after:
+        timeout = {} if case.new.timeout_s is None else {"timeout": case.new.timeout_s}
+        target = {"target": case.new.target} if case.new.target else {}
+        round_state.add_event(
+            "service_state", sid=sid, node=case.new.node, **{"from": before, "to": after}, **target, **timeout
+        )
+    return row
+
+
+def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, changed: bool) -> ServiceRecord:
+    """The new record before the row's actions: a change of state resets most fields, otherwise all are kept."""
+    failed_nodes = list(old.failed_nodes)
+    if changed:
+        return ServiceRecord(
+            row.target,
+            old.node,
+            round_state.new_request_id(),
+            failed_nodes=failed_nodes,
+            failed_cycles=old.failed_cycles,
+            failed_target=old.failed_target if row.target in {"migrate", "relocate"} else "",
+            is_cold_move=(old.state, row.target) == ("stopped", "migrate"),
+            maintenance_node=old.maintenance_node,
+            released_by=old.released_by,
+            recovered=old.recovered,
+        )
+    return replace(old, state=row.target, failed_nodes=failed_nodes)

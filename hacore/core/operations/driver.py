@@ -1,0 +1,417 @@
+"""The interface of every type of service, with its configuration and errors, and the capabilities that some add.
+
+A driver observes and acts. It returns :mod:`hacore.core.evidence.observations`, from which
+:mod:`hacore.core.evidence.verdicts` decides whether the service works, and whether it has ended. A driver may use the
+same verdicts to choose its next step. Each method may raise :class:`ServiceError`; that never counts as an end.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar, NamedTuple, TypeGuard
+
+from hacore.core.documents.node_reports import ReplicaReport
+from hacore.core.errors import HacoreError
+from hacore.core.evidence.observations import Observations, Software
+from hacore.core.evidence.readiness import Requirement
+from hacore.core.protocol.requests import JSON, Busy, EmitEvent
+
+Config = Mapping[str, JSON]
+
+
+class Part(NamedTuple):
+    """A part of a group, or a service that is no group."""
+
+    sid: str
+    config: Config
+
+
+def is_duration(value: object) -> TypeGuard[float]:
+    """Whether the value is a finite number of seconds that is not negative."""
+    return isinstance(value, (int, float)) and not isinstance(value, bool) and 0 <= value < math.inf
+
+
+def get_duration_s(config: Config, key: str, default_s: float) -> float:
+    """Return the configured duration, or ``default_s`` if it is missing or invalid: nothing may prevent a stop."""
+    value = config.get(key)
+    return float(value) if is_duration(value) else default_s
+
+
+def split_config(config: Config) -> tuple[dict[str, JSON], dict[str, JSON]]:
+    """Return the settings that take effect when a service starts, and those that take effect at once: its timeouts."""
+    if "members" in config:  # a group has a section per part
+        sections = {key: split_config(value) for key, value in config.items() if isinstance(value, Mapping)}
+        at_start = {key: value for key, value in config.items() if key not in sections}
+        at_start |= {key: settings for key, (settings, _) in sections.items() if settings}
+        return at_start, {key: timeouts for key, (_, timeouts) in sections.items() if timeouts}
+    at_once = {key: value for key, value in config.items() if key.endswith("_timeout_s")}
+    return {key: value for key, value in config.items() if key not in at_once}, at_once
+
+
+def join_config(at_start: Config, at_once: Config) -> dict[str, JSON]:
+    """Return the configuration that :func:`split_config` splits into these parts."""
+    sections = {key: value for key, value in at_start.items() if isinstance(value, Mapping)}
+    return {
+        **at_start,
+        **{key: {**sections[key], **value} if key in sections else value for key, value in at_once.items()},
+    }
+
+
+def with_timeouts_of(config: Config, started: Config | None) -> Config:
+    """Return the configuration with which a service was started, with the current timeouts; the current one if none is
+    recorded."""
+    return config if started is None else join_config(started, split_config(config)[1])
+
+
+def possible_configs(config: Config, started: Config | None) -> list[Config]:
+    """Return the configurations with which a service may run: as it was started, and as it is configured now."""
+    recorded = with_timeouts_of(config, started)
+    return [recorded] if config in ({}, recorded) else [recorded, config]
+
+
+class ServiceError(HacoreError):
+    """An operation on a service failed, or its state could not be determined. The message is one line, for
+    operators."""
+
+
+class NotInstalledError(ServiceError):
+    """The software that manages the service is not installed on this node."""
+
+
+class DriverUnavailableError(ServiceError):
+    """The plug-in of the service's type cannot be loaded. The service may run all the same, so this proves nothing."""
+
+
+class StartRefusedError(ServiceError):
+    """A check before the start has failed, so no part of the service was started."""
+
+
+class NoSuchServiceError(ServiceError):
+    """No node has what the service's id names, such as a guest."""
+
+
+class MoveFailedError(ServiceError):
+    """A migration has ended without effect: the service is still only on this node."""
+
+
+class DisruptiveMoveError(MoveFailedError):
+    """The service may have stood still during the failed migration, so that is not repeated soon."""
+
+
+class NotProvisionedError(ServiceError):
+    """The node lacks something that operators put on each node, such as an image. No shared disk should have it."""
+
+
+class UnverifiableError(ServiceError):
+    """Only a start would show whether this node can run the service."""
+
+
+@contextmanager
+def as_service_error(sid: str) -> Iterator[None]:
+    """Turn an OSError into a :class:`ServiceError` about ``sid``."""
+    try:
+        yield
+    except OSError as error:
+        raise ServiceError(f"{sid}: {error}") from error
+
+
+@dataclass(frozen=True)
+class Containment:
+    """Whether the kernel can show that a service has ended."""
+
+    is_contained: bool
+    reason: str
+    """The evidence, or what could survive a kill unnoticed: a clause for operators, without the service's id."""
+
+
+@dataclass(frozen=True)
+class Starters:
+    """The result of a search for anything but hacore that would start a service on this node."""
+
+    checked: tuple[str, ...]
+    """What was searched, such as "systemd's dependencies". Nothing is known about other starters."""
+    found: tuple[str, ...]
+    """Each starter, and how to disable it: clauses for operators, without the service's id."""
+    stop_commands: tuple[tuple[str, ...], ...] = ()
+    """A command for each container or guest that has such a starter, and is running."""
+    commands: tuple[str, ...] = ()
+    """The shell commands with which an operator removes the starters from a node, if ``found`` does not name them."""
+
+    @classmethod
+    def join(cls, searches: Iterable[Starters]) -> Starters:
+        """Return the result of all these searches, without duplicates."""
+        results = list(searches)
+        checked = dict.fromkeys(place for result in results for place in result.checked)
+        found = dict.fromkeys(starter for result in results for starter in result.found)
+        stops = dict.fromkeys(command for result in results for command in result.stop_commands)
+        commands = dict.fromkeys(command for result in results for command in result.commands)
+        return cls(tuple(checked), tuple(found), tuple(stops), tuple(commands))
+
+    def explain(self, sid: str, nodes: Collection[str] = ()) -> str:
+        """Return why the service is refused; "" if no starter was found. ``nodes``: all nodes, if they are known."""
+        if not self.found:
+            return ""
+        place = ", ".join(sorted(nodes)) or "every node"
+        advice = [f"on {place}, run `{' && '.join(self.commands)}`"] if self.commands else []
+        return f"{sid}: only hacore may start it, but {'; '.join((*self.found, *advice))}"
+
+
+class ServiceType(ABC):
+    """The statements about a type of service that are the same on all nodes. A group has nothing else."""
+
+    usage: ClassVar[tuple[str, ...]]
+    """The lines of `hacore add --help`: what a service of this type is, and its settings."""
+    is_identified_by_config: ClassVar[bool]
+    """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
+    exclusive uses, too."""
+
+    @staticmethod
+    def list_parts(sid: str, config: Config) -> list[Part]:
+        """Return the services that this one consists of, in start order."""
+        return [Part(sid, config)]
+
+    @staticmethod
+    @abstractmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started.
+
+        Does no input or output, so all machines get the same answer.
+        """
+
+    @staticmethod  # noqa: B027 - optional
+    def check_definition(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if valid settings contradict what this machine has installed, such as an agent.
+
+        Commands call this only for a new service, and for new settings that take effect at a start.
+        """
+
+    @staticmethod
+    @abstractmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return what no other service may manage, such as ``nginx.service``, an address or a disk.
+
+        Does no input or output, so all nodes get the same answer.
+        """
+
+
+class ServiceDriver(ServiceType):
+    """Manages the services of one type on one node. Several threads and processes may call it at the same time.
+
+    No answer on which safety depends has a default, so a driver that omits one cannot be loaded.
+    """
+
+    stop_timeout_s: ClassVar[float]
+    """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
+    works_while_alive: ClassVar[bool] = False
+    """Whether :meth:`observe` finds no failure while the main process lives, so that it may be called rarely.
+
+    This is not inherited, because a subclass may observe more."""
+
+    def __init_subclass__(cls) -> None:
+        """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""
+        cls.works_while_alive = vars(cls).get("works_while_alive", False)
+        capabilities = [it for it in ServiceDriver.__subclasses__() if it.__module__ == __name__ and it is not cls]
+        for capability in capabilities:
+            methods = {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__
+            if methods and capability not in cls.__mro__:
+                raise TypeError(f"{cls.__name__} defines {min(methods)}, so it must derive from {capability.__name__}")
+
+    def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:
+        """Manage the services of ``node``, whose files are below the resolved path ``home``. ``emit`` logs events."""
+        self.home, self.node, self.emit = home, node, emit
+
+    @abstractmethod
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return what this node shows of the service, without starting or stopping anything.
+
+        Once an observation shows that the service runs, those that only search for its remains may be left out.
+        """
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return the cheap part of :meth:`observe`, on a node where the service does not belong.
+
+        A service that shows in it is stopped as a second copy. It is never taken as evidence of an end.
+        """
+        return self.observe(sid, config)
+
+    @abstractmethod
+    def start(self, sid: str, config: Config) -> None:
+        """Start the service unless it is running; return as soon as the start is in progress."""
+
+    @abstractmethod
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Stop the service, by force after ``timeout_s`` seconds (None: the timeout in the service's configuration).
+
+        Returns the observations afterwards. They must cover all that the service may have left.
+        """
+
+    @abstractmethod
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Send SIGKILL to the service at once, release what it holds without processes; return like :meth:`stop`."""
+
+    @staticmethod
+    @abstractmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Whether another daemon or node may complete an interrupted start or migration, despite :meth:`kill`."""
+
+    @abstractmethod
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return whether :meth:`kill` can show the end of the service. Otherwise only a reset of the node can.
+
+        Changes nothing, and works whether or not the service runs. An error counts as not contained.
+        """
+
+    @abstractmethod
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for anything else that would start the service here. A start is refused if there is any."""
+
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        """Return what :meth:`observe` recognizes the service by. It cannot tell apart services that share a name."""
+        return [sid, *self.list_exclusive_uses(sid, config)]
+
+
+# ------------------------------------------------------------------------------------------- optional capabilities
+
+
+class Adoptable(ServiceDriver):
+    """A start records something that a service also needs if it was found running."""
+
+    @abstractmethod
+    def adopt(self, sid: str, config: Config) -> None:
+        """Record that for a service that was found running."""
+
+
+class Coupled(ServiceDriver):
+    """The node's own configuration ties the service to other things that hacore can manage, as unit files do."""
+
+    @abstractmethod
+    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
+        """Return what starts or stops with the service, or makes it do so, named like exclusive uses."""
+
+
+class Lockable(ServiceDriver):
+    """Operations outside hacore, such as backups, may lock the service. It is left alone meanwhile."""
+
+    @abstractmethod
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return the lock, here or where :meth:`Registered.take_over` would take the service from. Changes nothing."""
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """End the operations on the service, for a shutdown of this node."""
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        """Remove a lock that no operation holds, after fencing. Raises :class:`ServiceError` if a lock remains."""
+        if busy := self.find_lock(sid, config, ()):
+            raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")
+
+
+class Migratable(ServiceDriver):
+    """The old node moves the service, or its data, to the new one."""
+
+    can_migrate: ClassVar[bool]
+    """Whether :meth:`migrate` moves a service while it runs."""
+
+    @abstractmethod
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Migrate the service to the node ``target``; True if it is there now, and no longer runs here.
+
+        :class:`MoveFailedError` is like False, with a reason. After any other error the service may be on either node,
+        so the migration is repeated until that is known.
+        """
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        """Whether the stopped service must be moved with :meth:`migrate`, because its data is on this node only.
+
+        Raises :class:`MoveFailedError` if that data cannot be moved.
+        """
+        return False
+
+
+class Packaged(ServiceDriver):
+    """The service may run software from the node's packages. It is left alone while these are upgraded."""
+
+    @abstractmethod
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return that software, whether or not the service runs. Called only while the package manager is active."""
+
+
+class Registered(ServiceDriver):
+    """The service belongs to one node outside hacore, too. ``released_by``: the nodes on which hacore has ended it."""
+
+    @abstractmethod
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the other node with which the service is registered, and on which it may run; else ""."""
+
+    @abstractmethod
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Register the service with this node, before its start. Raises :class:`ServiceError` if it has a holder."""
+
+
+class Replicated(ServiceDriver):
+    """The service's data has a replica on each of two nodes."""
+
+    @staticmethod
+    @abstractmethod
+    def list_replicas(sid: str, config: Config) -> list[str]:
+        """Return the exclusive uses that are replicated. Does no input or output."""
+
+    @abstractmethod
+    def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
+        """Return this node's view of the data, wherever the service runs; None if it has no replica. Is cheap."""
+
+    @abstractmethod
+    def repeat_claim(self, sid: str, config: Config) -> None:
+        """Make a device that still waits for a claim request it again, unless it is doing so.
+
+        Called when I/O is suspended although this node has the only current replica.
+        """
+
+
+class SelfChecking(ServiceDriver):
+    """The service may bring a health check along, as the image of a container does."""
+
+    @abstractmethod
+    def find_health_check(self, sid: str, config: Config) -> Config:
+        """Return its settings; {} if there is none. A configured check replaces it. Called at each probe."""
+
+
+class Inspectable(ServiceDriver):
+    """Answers for operators and for placement. Safety depends on none of them, so each has a default."""
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if this node lacks something for a start, such as an image."""
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Return what prevents a recovery without a loss of data; else "". Raises :class:`NoSuchServiceError`."""
+        return ""
+
+    def list_risks(self, sid: str, config: Config) -> Iterable[str]:
+        """Return all the risks of which :meth:`check_recovery` names the first."""
+        return filter(None, [self.check_recovery(sid, config)])
+
+    def list_requirements(self, sid: str, config: Config) -> Iterable[Requirement]:
+        """Return what ``hacore drill`` checks on each node, and compares. It calls this in a process of its own."""
+        raise UnverifiableError(f"{sid}: its type does not list what it needs")
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Add to :meth:`check_prerequisites` the checks that only a drill needs. The service runs on another node.
+
+        ``lacks_data``: a requirement is on a disk that moves with the service. May raise :class:`UnverifiableError`.
+        """
+
+    def find_output(self, sid: str, config: Config) -> Path | str | None:
+        """Return the service's log file, or the systemd units or FIELD=VALUE of its journal lines; else None."""
+        return None
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        """Return the directory of the control group that shows the service's usage."""
+        return None
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
+        """Return the processors (0 for all) and bytes of memory that are configured for the service outside hacore."""
+        return None

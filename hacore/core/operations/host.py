@@ -1,0 +1,121 @@
+"""The parts of a node that operations on services use. A real node and the simulator each provide them."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable
+from contextlib import AbstractContextManager, nullcontext
+
+from hacore.core.evidence.observations import Observations, PackageActivity
+from hacore.core.operations.driver import Config, Part, ServiceDriver
+from hacore.core.protocol.requests import EmitEvent, Job
+
+
+class StartRecords(ABC):
+    """The configuration with which each service of a node was started, and the started parts of its groups.
+
+    Services must be probed, stopped and moved with the configuration with which they were started. An OCF agent that
+    gets another address or data directory reports that nothing runs, while the old instance does. So the record is
+    written before the start, and is removed only after a stop, kill or migration that succeeded, or a start that was
+    refused. While it exists, the service does not count as stopped on this node.
+
+    Records are valid for one boot, because nothing survives a reboot.
+    """
+
+    @abstractmethod
+    def read(self, sid: str) -> Config | None:
+        """Return the recorded configuration; None if there is none of this boot. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def write(self, sid: str, config: Config) -> None:
+        """Replace the record. Raises :class:`ServiceError`; the record counts all the same until this process ends."""
+
+    @abstractmethod
+    def remove(self, sid: str) -> None:
+        """Remove the record, if there is one."""
+
+    @abstractmethod
+    def is_saved(self, sid: str) -> bool:
+        """Whether the next LRM would read the same record."""
+
+    @abstractmethod
+    def locate(self, sid: str) -> str:
+        """Return the place of the record, for an operator who must delete it."""
+
+    @abstractmethod
+    def list_sids(self) -> list[str]:
+        """Return the services that have a record, which may be one of an earlier boot."""
+
+    @abstractmethod
+    def is_part_started(self, part: Part) -> bool:
+        """Whether the part was started or found in this boot, and was not stopped since; True in doubt."""
+
+    @abstractmethod
+    def write_part(self, part: Part) -> None:
+        """Record the start of a part. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def remove_part(self, part: Part) -> None:
+        """Record the end of a part."""
+
+
+class ServiceHost(ABC):
+    """A node, as far as operations on its services depend on it."""
+
+    started: StartRecords
+
+    @abstractmethod
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        """Return the parts of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        """Return the id of the service, and what no other service may manage."""
+
+    @abstractmethod
+    def get_driver(self, sid: str) -> ServiceDriver:
+        """Return the driver of a service that is no group. Raises :class:`ServiceError`."""
+
+    @abstractmethod
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+        """Wait for the writes that a stopped service may have left; return those that may still be pending.
+
+        ``server_ports`` is the result of :meth:`list_server_ports` before the stop.
+        With ``is_urgent``, data that can be discarded gets no time to be delivered.
+        """
+
+    @abstractmethod
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        """Return what the package manager is doing, on behalf of a service; None if it is not active."""
+
+    @abstractmethod
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        """Return the packages that have installed any of these files or programs."""
+
+    @abstractmethod
+    def require_current(self, parts: Iterable[Part]) -> None:
+        """Raise :class:`StartRefusedError` if parts must not start here, because their data may be outdated."""
+
+    @abstractmethod
+    def read_clock_s(self) -> float:
+        """Return the node's CLOCK_BOOTTIME."""
+
+    @abstractmethod
+    def pause(self, duration_s: float) -> None:
+        """Wait, unless the operation is cancelled."""
+
+    @abstractmethod
+    def emit(self, event: EmitEvent) -> None:
+        """Log an event."""
+
+    @abstractmethod
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Show operators an error that is part of an answer."""
+
+    def list_server_ports(self) -> Collection[int]:
+        """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""
+        return ()
+
+    def take_turn(self, job: Job) -> AbstractContextManager[object]:
+        """Return a context that limits how many probes run at the same time."""
+        return nullcontext()

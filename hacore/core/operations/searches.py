@@ -1,0 +1,131 @@
+"""Search a node for services that belong elsewhere: before the first start of a new service, and for second copies.
+
+The two searches have opposite burdens of proof. A new service may start only if it has verifiably ended on the other
+nodes. A second copy is stopped, so it needs an observation that shows the service itself: on a node without the
+service's disk many agents fail, and their stop may delete files of the legitimate instance. For the same reason the
+parts of a group are probed and stopped one by one.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from hacore.core.evidence.verdicts import YES, Context, judge
+from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, possible_configs
+from hacore.core.operations.host import ServiceHost
+from hacore.core.operations.service import Service, collect, require_end
+from hacore.core.protocol.requests import Job
+
+
+def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
+    """Whether a new service runs on this node, or another service that runs or starts here uses what it uses.
+
+    ``working`` are the jobs of the node's workers. Changes nothing. Raises :class:`ServiceError` if that is unknown.
+    """
+    uses = set(host.list_exclusive_uses(job.sid, job.config))
+
+    def overlaps(sid: str, config: Config) -> bool:
+        return not uses.isdisjoint(host.list_exclusive_uses(sid, config))
+
+    starting = (other for other in working if other.state in {"started", "watch"})  # a check may restart parts
+    if any(overlaps(other.sid, other.config) for other in starting):
+        return True
+    # The other service may have been removed, or be a group that has lost a part. The job's own probe may miss it.
+    others = _read_other_records(host, job.sid) if uses != {job.sid} else {}
+    candidates = [(sid, config) for sid, config in others.items() if overlaps(sid, config)]
+    return any(_is_found(host, sid, config) for sid, config in (*candidates, (job.sid, job.config)))
+
+
+def _read_other_records(host: ServiceHost, own_sid: str) -> dict[str, Config]:
+    records = {}
+    for sid in host.started.list_sids():
+        with suppress(ServiceError):  # one damaged record must not prevent all new services
+            if sid != own_sid and (config := host.started.read(sid)) is not None:
+                records[sid] = config
+    return records
+
+
+def _is_found(host: ServiceHost, sid: str, config: Config) -> bool:
+    recorded = host.started.read(sid)
+    for possible in possible_configs(config, recorded):
+        found = Service(host, sid, possible).observe(Context(was_started=recorded is not None))
+        if any(part.is_present for part in found.parts):
+            return True
+        if found.state != "stopped":
+            raise ServiceError(found.decisive.explain())
+    return False
+
+
+def shows_copy(driver: ServiceDriver, part: Part) -> bool:
+    """Whether the driver's cheap observations show the service itself."""
+    return judge(part.sid, collect(part, driver.glance)).is_present
+
+
+class CopySearch:
+    """Finds and stops the second copies on one node. ``own`` are the jobs of the services that belong there."""
+
+    def __init__(self, host: ServiceHost) -> None:
+        self.host = host
+        self._found: defaultdict[str, set[str]] = defaultdict(set)
+        """By service: the parts that were found as copies, and whose end has not been seen since."""
+
+    def forget(self, sid: str) -> None:
+        """Void the earlier findings of a service, because it has had a worker since."""
+        self._found.pop(sid, None)
+
+    def list_copies(self, job: Job, own: Sequence[Job]) -> list[Part]:
+        """Return the parts that run here. Raises :class:`ServiceError` for an invalid configuration."""
+        return [part for part in self.host.list_parts(job.sid, job.config) if self._is_copy(job, part, own)]
+
+    def stop_copies(self, job: Job, own: Sequence[Job]) -> None:
+        """Stop the parts that run here, in reverse order. Raises :class:`ServiceError` unless all have ended."""
+        service = Service(self.host, job.sid, job.config)
+        ports = self.host.list_server_ports()
+        for part in reversed(self.list_copies(job, own)):
+            self.stop_revived(part)
+            service.stop_alone(part, None)
+            self._found[job.sid].discard(part.sid)
+            if self._is_copy(job, part, own):
+                raise ServiceError(f"{part.sid}: it still runs after its stop")
+        if job.shared_storage:
+            require_end(job.sid, self.host.observe_storage(job.sid, ports))
+
+    def _is_copy(self, job: Job, part: Part, own: Sequence[Job]) -> bool:
+        found = self._found[job.sid]
+        with suppress(ServiceError):  # an error shows neither a copy nor the end of one
+            if self._may_run(job, part, was_found=part.sid in found) and not self.is_shared(part):
+                found.add(part.sid)
+            else:
+                found.discard(part.sid)
+        if part.sid in found and any(self._is_part_of(part, service) for service in own):
+            found.discard(part.sid)
+        return part.sid in found
+
+    def _may_run(self, job: Job, part: Part, *, was_found: bool) -> bool:
+        driver = self.host.get_driver(part.sid)
+        if self.was_revived(job, part) or shows_copy(driver, part):
+            return True
+        return was_found and judge(part.sid, collect(part, driver.observe)).ended.answer is not YES
+
+    def _is_part_of(self, part: Part, service: Job) -> bool:
+        """Whether a service of this node manages the same thing, perhaps with the configuration of its last start."""
+        names: set[str] = set()
+        with suppress(ServiceError):  # an invalid configuration starts nothing
+            for config in possible_configs(service.config, self.host.started.read(service.sid)):
+                names |= Service(self.host, service.sid, config).list_probed_names()
+        return not names.isdisjoint(self.host.get_driver(part.sid).list_probed_names(*part))
+
+    # A real node overrides the following, because they depend on its engines and on its neighbours.
+
+    def was_revived(self, job: Job, part: Part) -> bool:
+        """Whether an engine has started a part of the service again after this node failed with it."""
+        return False
+
+    def stop_revived(self, part: Part) -> None:
+        """End what another starter has started of the part."""
+
+    def is_shared(self, part: Part) -> bool:
+        """Whether other nodes on this machine would find the same instance."""
+        return False

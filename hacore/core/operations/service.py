@@ -1,0 +1,475 @@
+"""A service on one node, as a list of parts. A service that is no group is its own only part.
+
+The setting ``members`` lists the parts of a group, so events, traces and messages call them members.
+
+Parts start in order, and stop in reverse order. To the protocol a group is one service. The proof requires that "not
+running" is true, so a group has ended only if all its parts have.
+
+The agent of a part often cannot work without the parts before it, for example because its configuration is on their
+disk. Its errors must not make a stopped group count as failed, and must not be ignored while the part may run. So
+each part has a record from before its start, or its adoption, until a stop of that part succeeds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeVar, cast
+
+from hacore.core.evidence.detached_parts import PartRoles
+from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
+from hacore.core.evidence.verdicts import (
+    YES,
+    Context,
+    GroupJudgement,
+    Judgement,
+    is_being_upgraded,
+    judge,
+    judge_end,
+    judge_group,
+)
+from hacore.core.operations.driver import (
+    Adoptable,
+    Config,
+    Containment,
+    Coupled,
+    Inspectable,
+    Lockable,
+    Migratable,
+    NotInstalledError,
+    Packaged,
+    Part,
+    Registered,
+    SelfChecking,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    as_service_error,
+    get_duration_s,
+    possible_configs,
+    with_timeouts_of,
+)
+from hacore.core.operations.host import ServiceHost
+from hacore.core.protocol.requests import WHOLE, Busy, EmitEvent, Job, Migrate, Start
+
+D = TypeVar("D", bound=ServiceDriver)
+
+MAX_START_S = 3600.0
+"""How long a group waits for a part whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
+START_POLL_INTERVAL_S = 0.1
+
+
+def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Observations:
+    """Return a driver's observations. An error is an observation, too."""
+    try:
+        return observe(*part)
+    except (ServiceError, OSError) as problem:
+        text = str(problem).removeprefix(f"{part.sid}: ")
+        return [Report("missing", text) if isinstance(problem, NotInstalledError) else Unknown(text)]
+
+
+def require_end(sid: str, observations: Observations) -> None:
+    """Raise :class:`ServiceError` unless the observations show that all of the service has ended."""
+    if (judgement := judge(sid, observations)).ended.answer is not YES:
+        raise ServiceError(judgement.explain())
+
+
+class Service:
+    """The service ``sid`` with one configuration. The constructor and all methods may raise :class:`ServiceError`."""
+
+    def __init__(self, host: ServiceHost, sid: str, config: Config) -> None:
+        self.host, self.sid = host, sid
+        self.parts = host.list_parts(sid, config)
+        self.is_group = self.parts[0].sid != sid
+        self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
+        self.roles = PartRoles()
+        self.refused: Collection[str] = ()
+        """The detached parts whose start was refused. Their agents' errors count as if they lacked their disk."""
+
+    @property
+    def core_ids(self) -> list[str]:
+        """The parts of a group that are neither optional nor stopped by an operator."""
+        return [part for part in self.part_ids if part not in self.roles.detached]
+
+    @property
+    def part_ids(self) -> list[str]:
+        """The parts of a group; none for other services."""
+        return [part.sid for part in self.parts] if self.is_group else []
+
+    @property
+    def works_while_alive(self) -> bool:
+        """Whether the probe of each part depends only on its main process."""
+        return all(driver.works_while_alive for driver in self._drivers.values())
+
+    def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
+        """Yield the parts whose drivers are instances of the class ``capability``."""
+        assert isinstance(capability, type)  # mypy accepts no abstract class for an argument of type[D]
+        for part in self.parts:
+            if isinstance(driver := self._drivers[part.sid], capability):
+                yield cast("D", driver), part
+
+    # --------------------------------------------------------------------------------------------------- observing
+
+    def observe(self, context: Context) -> GroupJudgement:
+        """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
+        return judge_group(self._observe_parts(self.parts, context), self.roles.detached)
+
+    def _observe_parts(self, parts: Sequence[Part], context: Context) -> list[Judgement]:
+        judgements = []
+        for part in parts:
+            judgements.append(self._observe_part(part, context))
+            if judgements[-1].state == "stopped" and part.sid not in self.roles.optional:
+                context = context._replace(lacks_prerequisites=True)
+        return judgements
+
+    def _observe_part(self, part: Part, context: Context) -> Judgement:
+        if self.is_group:
+            context = context._replace(was_started=self.host.started.is_part_started(part))
+        if part.sid in self.refused:
+            context = context._replace(lacks_prerequisites=True)
+        return judge(part.sid, collect(part, self._drivers[part.sid].observe), context)
+
+    def adopt(self, found: GroupJudgement) -> None:
+        """Treat the parts that run already as started, so that errors of their agents count from now on."""
+        for part in self.parts:
+            if self.is_group and part.sid not in found.running:
+                continue
+            if self.is_group:
+                self.host.started.write_part(part)
+            if isinstance(driver := self._drivers[part.sid], Adoptable):
+                driver.adopt(*part)
+
+    # ---------------------------------------------------------------------------------------------------- starting
+
+    def start(self, last: str = "", start_detached: Callable[[Part], None] = lambda _: None) -> None:
+        """Start each part when the one before it runs. If one fails, stop them all again.
+
+        No part is started after ``last``, or after one that has brought a health check along. Detached parts are left
+        to ``start_detached``.
+        """
+        if not self.is_group:
+            self._start_alone(self.parts[0])
+            return
+        for position, part in enumerate(self.parts):
+            if part.sid in self.roles.detached:
+                start_detached(part)
+                continue
+            try:
+                self.start_part(part)
+                if self._ends_start(part, last):
+                    return
+            except ServiceError as problem:
+                # An agent that rejects its configuration also fails to stop, which would keep the others running.
+                affected = self.parts[:position] if isinstance(problem, StartRefusedError) else self.parts
+                with suppress(ServiceError):  # the worker's cleanup tries again
+                    for unstopped in self._list_unstopped(affected):
+                        self.stop_part(unstopped, None)
+                raise ServiceError(str(problem)) from problem  # never a refusal: earlier parts were started
+
+    def restart_parts(
+        self, first: str, last: str = "", start_detached: Callable[[Part], None] = lambda _: None
+    ) -> None:
+        """Stop the part ``first`` and those after it, and start them again like :meth:`start`."""
+        affected = self.parts[self.part_ids.index(first) :]
+        for part in self._list_unstopped(self.parts):
+            if part in affected:
+                self.stop_part(part, None)
+        for part in affected:
+            if part.sid in self.roles.detached:
+                start_detached(part)
+                continue
+            self.start_part(part)
+            if self._ends_start(part, last):
+                return
+
+    def _ends_start(self, part: Part, last: str) -> bool:
+        driver = self._drivers[part.sid]
+        return part.sid == last or (isinstance(driver, SelfChecking) and bool(driver.find_health_check(*part)))
+
+    def _start_alone(self, part: Part) -> None:
+        """Start a service or a part, unless anything else would start it, too."""
+        driver = self._drivers[part.sid]
+        try:
+            refusal = driver.check_starters(*part).explain(part.sid)
+        except ServiceError as problem:
+            refusal = str(problem)
+        if refusal:
+            raise StartRefusedError(refusal)
+        with as_service_error(part.sid):
+            driver.start(*part)
+        # A starter may show only now, such as the restart policy of a container that a program has created.
+        with suppress(ServiceError):  # the start has succeeded, even if the second search fails
+            refusal = driver.check_starters(*part).explain(part.sid)
+        if refusal:
+            try:
+                self.stop_alone(part, None)
+            except ServiceError as problem:
+                refusal += f"; {problem}"
+            raise ServiceError(refusal)
+
+    def start_part(self, part: Part) -> None:
+        """Record and start one part of a group, and wait until it runs."""
+        self._emit("member_starting", part)
+        self.host.started.write_part(part)
+        try:
+            self._start_alone(part)
+        except NotInstalledError as problem:
+            self.host.started.remove_part(part)
+            raise ServiceError(str(problem)) from problem
+        except StartRefusedError:
+            self.host.started.remove_part(part)
+            raise
+        self._await_start(part)
+        self._emit("member_started", part)
+
+    def _await_start(self, part: Part) -> None:
+        until_s = self.host.read_clock_s() + MAX_START_S
+        while (found := self._observe_part(part, Context())).state == "running":
+            if PendingStart() not in found.observations:
+                return
+            if self.host.read_clock_s() >= until_s:
+                raise ServiceError(f"{part.sid}: it is still starting after {MAX_START_S:g} s")
+            self.host.pause(START_POLL_INTERVAL_S)
+        is_gone = found.state == "stopped"
+        raise ServiceError(f"{part.sid}: it is not running after its start" if is_gone else found.explain())
+
+    # ---------------------------------------------------------------------------------------------------- stopping
+
+    def stop(self, timeout_s: float | None) -> None:
+        """Stop the parts in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
+
+        If a part cannot be stopped, the parts before it keep running, because it may still use them.
+        """
+        if not self.is_group:
+            self.stop_alone(self.parts[0], timeout_s)
+            return
+        own_s = {
+            part.sid: get_duration_s(part.config, "stop_timeout_s", self._drivers[part.sid].stop_timeout_s)
+            for part in self.parts
+        }
+        total_s = sum(own_s.values())
+        for part in self._list_unstopped(self.parts):
+            share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
+            self.stop_part(part, None if timeout_s is None else timeout_s * share)
+
+    def kill(self) -> None:
+        """Kill the parts in reverse order. After an error the watchdog ends the rest."""
+        for part in self._list_unstopped(self.parts):
+            try:
+                with as_service_error(part.sid):
+                    require_end(part.sid, self._drivers[part.sid].kill(*part))
+            except NotInstalledError as problem:
+                if self.is_group:  # callers would take it for "no part can run here"
+                    raise ServiceError(str(problem)) from problem
+                raise
+            if self.is_group:
+                self.host.started.remove_part(part)
+
+    def stop_alone(self, part: Part, timeout_s: float | None) -> None:
+        """Stop one part and verify its end, without regard to records or to the other parts."""
+        with as_service_error(part.sid):
+            require_end(part.sid, self._drivers[part.sid].stop(*part, timeout_s))
+
+    def stop_part(self, part: Part, timeout_s: float | None) -> None:
+        """Stop one part of a group, verify its end, and remove its record."""
+        self._emit("member_stopping", part)
+        with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
+            if not self.host.started.is_part_started(part):
+                self.host.started.write_part(part)
+        self.stop_alone(part, timeout_s)
+        # The worker probes only after the whole stop, when the disk of this part would be gone already.
+        found = self._observe_part(part, Context(was_just_stopped=True))
+        if found.state != "stopped":
+            is_running = found.state == "running"
+            raise ServiceError(f"{part.sid}: it still runs after its stop" if is_running else found.explain())
+        self.host.started.remove_part(part)
+        self._emit("member_stopped", part)
+
+    def _list_unstopped(self, parts: Sequence[Part]) -> list[Part]:
+        """Return the parts that may run, in stop order."""
+        is_started = self.host.started.is_part_started
+        if not self.is_group or all(map(is_started, parts)):
+            return [*reversed(parts)]
+        judgements = zip(parts, self._observe_parts(parts, Context()), strict=True)
+        unstopped = [part for part, found in judgements if found.state != "stopped" or is_started(part)]
+        return unstopped[::-1]
+
+    def add_running_parts(self, current: Config) -> None:
+        """Include the parts that the configuration has gained since the start, and that run all the same."""
+        with suppress(ServiceError):  # an invalid change must not prevent a stop
+            changed = Service(self.host, self.sid, current)
+            if {*changed.part_ids} <= {*self.part_ids}:
+                return
+            running = changed.observe(Context()).running
+            position = 0
+            for part in changed.parts:
+                if part.sid in self.part_ids:
+                    position = max(position, self.part_ids.index(part.sid) + 1)
+                elif part.sid in running:  # after the parts that precede it now, because it may use them
+                    self.parts.insert(position, part)
+                    self._drivers[part.sid] = changed._drivers[part.sid]
+                    position += 1
+
+    def _emit(self, event: str, part: Part) -> None:
+        self.host.emit(EmitEvent(event, {"sid": self.sid, "member": part.sid}))
+
+    # ----------------------------------------------------------------------- questions that are put to all parts
+
+    def can_continue_elsewhere(self) -> bool:
+        """Whether another daemon or node may complete an interrupted start or migration of any part."""
+        return any(self._drivers[part.sid].can_continue_elsewhere(*part) for part in self.parts)
+
+    def check_containment(self) -> Containment:
+        """Return the first part that is not contained, if there is one."""
+        for part in self.parts:
+            containment = self._drivers[part.sid].check_containment(*part)
+            if not self.is_group:
+                return containment
+            if not containment.is_contained:
+                return Containment(False, f"{part.sid}: {containment.reason}")
+        return Containment(True, "all its members are contained")
+
+    def check_starters(self) -> Starters:
+        """Return the searches of all parts."""
+        searches = {part.sid: self._drivers[part.sid].check_starters(*part) for part in self.parts}
+        if not self.is_group:
+            return searches[self.sid]
+        return replace(
+            Starters.join(searches.values()),
+            checked=tuple(f"{place} for {part}" for part, search in searches.items() for place in search.checked),
+            found=tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found),
+        )
+
+    def find_coupling(self, other: Service) -> str:
+        """Return something that one of the services manages, and that starts or stops with the other; else ""."""
+        for first, second in ((self, other), (other, self)):
+            if shared := (first.list_coupled_uses() - first.list_uses()) & second.list_uses():
+                return f"{second.sid} manages {min(shared)}, which this node's configuration ties to {first.sid}"
+        return ""
+
+    def list_coupled_uses(self) -> set[str]:
+        """Return what starts or stops with the parts on this node."""
+        return {use for driver, part in self.select(Coupled) for use in driver.list_coupled_uses(*part)}
+
+    def list_uses(self) -> set[str]:
+        """Return what the parts manage exclusively."""
+        return {use for part in self.parts for use in self._drivers[part.sid].list_exclusive_uses(*part)}
+
+    def list_probed_names(self) -> set[str]:
+        """Return the names by which probes recognize the parts."""
+        return {name for part in self.parts for name in self._drivers[part.sid].list_probed_names(*part)}
+
+    def find_lock(self, released_by: Collection[str]) -> Busy | None:
+        """Return the first lock of any part."""
+        locks = (driver.find_lock(*part, released_by) for driver, part in self.select(Lockable))
+        return next(filter(None, locks), None)
+
+    def find_holder(self, released_by: Collection[str]) -> str:
+        """Return the holder of the first part that has one."""
+        holders = (driver.find_holder(*part, released_by) for driver, part in self.select(Registered))
+        return next(filter(None, holders), "")
+
+    def take_over(self, released_by: Collection[str]) -> None:
+        """Register all parts with this node."""
+        for driver, part in self.select(Registered):
+            driver.take_over(*part, released_by)
+
+    def has_local_data(self) -> bool:
+        """Whether any part has data on this node only."""
+        return any(driver.has_local_data(*part) for driver, part in self.select(Migratable))
+
+    def migrate(self, target: str) -> bool:
+        """Migrate the service, and return whether it is on the target now. A group cannot be migrated."""
+        driver = self._drivers.get(self.sid)
+        return isinstance(driver, Migratable) and driver.migrate(*self.parts[0], target)
+
+    def find_health_checks(self) -> dict[str, Config]:
+        """Return the checks that running parts have brought along, by the name of a part or WHOLE."""
+        checks = {part.sid: driver.find_health_check(*part) for driver, part in self.select(SelfChecking)}
+        return {WHOLE if sid == self.sid else sid.partition(":")[2]: check for sid, check in checks.items() if check}
+
+    def check_recovery(self) -> str:
+        """Return what prevents a recovery of the parts without a loss of data; else ""."""
+        return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in self.select(Inspectable))))
+
+
+def is_upgrading(host: ServiceHost, job: Job) -> bool:
+    """Whether a package upgrade is found to affect any part of the service, as it was started or is configured now."""
+    if (activity := host.observe_packages(job.sid)) is None:
+        return False
+    with suppress(ServiceError, OSError):  # an invalid configuration must not prevent a stop
+        recorded = host.started.read(job.sid)
+        for config in possible_configs(job.config, recorded):
+            service = Service(host, job.sid, config)
+            for driver, part in service.select(Packaged):
+                was_started = host.started.is_part_started(part) if service.is_group else recorded is not None
+                software = driver.observe_software(*part)
+                if is_being_upgraded(activity, software, host.find_packages, was_started=was_started):
+                    return True
+    return False
+
+
+def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
+    """Return why a part of the service may survive a kill unnoticed; "" if it is contained."""
+    recorded = None
+    try:
+        if is_upgrading(host, job):
+            return "a package upgrade may start it again"
+        recorded = host.started.read(job.sid)
+        for config in possible_configs(job.config, recorded):
+            containment = Service(host, job.sid, config).check_containment()
+            if not containment.is_contained:
+                return containment.reason or "its driver gives no reason"
+    except Exception as problem:
+        if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
+            text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
+            return Unknown(f"its check failed: {text}")
+    return ""
+
+
+def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start | Migrate | None = None) -> None:
+    """Kill the service, whose worker must have ended, and remove its record.
+
+    ``interrupted`` is the request that the worker has not completed. Raises :class:`ServiceError` unless all of the
+    service has ended.
+    """
+    kill_instances(host, sid, config)
+    if interrupted and Service(host, sid, interrupted.config).can_continue_elsewhere():
+        operation = "migration" if isinstance(interrupted, Migrate) else "start"
+        raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
+    host.started.remove(sid)
+
+
+def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
+    """Kill the service as it was started, and as it is configured now. Raises :class:`ServiceError`."""
+    try:
+        recorded = host.started.read(sid)
+    except ServiceError:  # it may run with any configuration
+        Service(host, sid, config).kill()
+        raise
+    try:
+        Service(host, sid, with_timeouts_of(config, recorded)).kill()
+    except NotInstalledError:
+        if recorded is not None:  # otherwise hacore has not started it here since the node booted
+            raise
+    for changed in possible_configs(config, recorded)[1:]:  # such as a new part of a group, which may run already
+        with suppress(NotInstalledError):
+            Service(host, sid, changed).kill()
+
+
+def is_kill_complete(host: ServiceHost, jobs: Sequence[Job], killed: Collection[str], operations: Observations) -> bool:
+    """Whether nothing of a node's services is left, after :func:`kill_service` has succeeded for those in ``killed``.
+
+    ``operations`` are the observations of the commands and requests of its workers, which could still start a service.
+    """
+    if any(is_upgrading(host, job) for job in jobs):  # it has begun after the choice between kill and reset
+        return False
+    if writer := next((job.sid for job in jobs if job.shared_storage), None):
+        try:
+            require_end(writer, host.observe_storage(writer, is_urgent=True))
+        except ServiceError as problem:
+            host.report_problem(writer, problem)
+            return False
+    return all(job.sid in killed for job in jobs) and judge_end(operations).answer is YES

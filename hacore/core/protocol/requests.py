@@ -1,0 +1,816 @@
+"""The requests that a daemon may send to its host, and the host's answers.
+
+A daemon's round is a generator: it yields requests and is sent the answers. All input and output goes through these
+requests. The runtime answers them from devices, the simulator from its simulated cluster. Each request is a point at
+which the process may be paused, killed or cut off, and each request with its answer is one line of the trace.
+
+Times are seconds on the node's CLOCK_BOOTTIME (man 2 clock_gettime), which continues while the machine is suspended and
+cannot be set. It is never compared with another node's clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
+
+HIDDEN = "~"
+"""Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
+HISTORY = f"{HIDDEN}history/"
+"""Begins the keys of the cluster's history: see :mod:`hacore.node.history.cluster_history`."""
+
+JSON: TypeAlias = Any
+"""The value of a document: anything that ``json`` can write and read back unchanged."""
+
+A = TypeVar("A")
+
+
+class Request(Generic[A]):
+    """A request to the host; ``A`` is the type of the answer."""
+
+    __slots__ = ()
+
+
+RequestGenerator: TypeAlias = Generator[Request[Any], Any, A]
+"""A part of a round: yields requests, returns ``A``."""
+
+
+def ask(request: Request[A]) -> RequestGenerator[A]:
+    """Yield one request and return its answer, typed."""
+    answer: A = yield request
+    return answer
+
+
+Handlers: TypeAlias = dict[type[Request[Any]], Callable[[Any], Any]]
+"""The function that answers each type of request."""
+
+
+def run_requests(
+    requests: RequestGenerator[A], handlers: Handlers, record: Callable[[Request[Any], object], None] | None = None
+) -> A:
+    """Answer all requests of a generator, and return its result. ``record`` gets each request with its answer."""
+    answer: Any = None
+    while True:
+        try:
+            request = requests.send(answer)
+        except StopIteration as end:
+            result: A = end.value
+            return result
+        answer = handlers[type(request)](request)
+        if record:
+            record(request, answer)
+
+
+# ---------------------------------------------------------------------------------------------------- the store
+
+
+@dataclass(frozen=True, slots=True)
+class Document:
+    """A document and its revision: the number of the last transaction that wrote it. Revision 0 means absent."""
+
+    value: JSON
+    revision: int
+
+
+ABSENT = Document(None, 0)
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """All requested documents as of one moment; ``revision`` is that of the last transaction before it."""
+
+    documents: Mapping[str, Document]
+    revision: int
+
+    def __getitem__(self, key: str) -> Document:
+        return self.documents.get(key, ABSENT)
+
+
+@dataclass(frozen=True, slots=True)
+class Committed:
+    """The transaction was committed; every document that it wrote now has this revision."""
+
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """The transaction was rejected: ``key`` did not have the expected revision."""
+
+    key: str
+
+
+@dataclass(frozen=True, slots=True)
+class Unavailable:
+    """No answer in time. A transaction may have been committed, may still be committed, or may never be."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Read(Request[Snapshot | Unavailable]):
+    """A linearizable read of all documents whose key begins with one of ``prefixes`` ("" is all of them)."""
+
+    prefixes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Transact(Request[Committed | Conflict | Unavailable]):
+    """Write all of ``writes`` (None removes a document) if every key of ``checks`` has its revision; else nothing."""
+
+    checks: Mapping[str, int] = field(default_factory=dict)
+    writes: Mapping[str, JSON] = field(default_factory=dict)
+
+
+# ----------------------------------------------------------------------------------------- the clock and the round
+
+
+@dataclass(frozen=True, slots=True)
+class Clock(Request[float]):
+    """CLOCK_BOOTTIME in seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class WallClock(Request[float]):
+    """The time of day, in seconds since 1970. It is shown to operators; no decision depends on it."""
+
+
+@dataclass(frozen=True, slots=True)
+class PendingSignals(Request[frozenset[str]]):
+    """The requests of the init system or an operator to this daemon so far: ``restart``, ``shutdown``, ``reboot``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sleep(Request[None]):
+    """The round is over. Continue at ``until_s``, or when a document below ``wake_on`` is newer than ``since``."""
+
+    until_s: float
+    since: int = 0
+    wake_on: tuple[str, ...] = ()
+    routine_checks: frozenset[str] = frozenset()
+    """The services whose workers only confirm what is known, if they succeed."""
+
+    def is_ended_by(self, outcome: Outcome) -> bool:
+        """Whether a worker's outcome needs a round at once. Each round writes to the store."""
+        return outcome.code != "success" or outcome.sid not in self.routine_checks
+
+
+@dataclass(frozen=True, slots=True)
+class RowDecision:
+    """A row that changes a service's record, a node's state, the disarm request, or the state of a second copy."""
+
+    row: str
+    subject: str
+    """The service or node that the row changes; "" for the disarm request."""
+    facts: tuple[str, ...]
+    """The facts that held, of those that were evaluated to find the row."""
+
+
+@dataclass(frozen=True, slots=True)
+class RowsDecided(Request[None]):
+    """A notification without an answer: rows of the copy table fired."""
+
+    decided: tuple[RowDecision, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RowFired(Request[None]):
+    """A notification without an answer: a row fired. ``facts`` are the facts of the state that held."""
+
+    row: str
+    state: str
+    target: str
+    facts: tuple[str, ...]
+    decisions: tuple[RowDecision, ...] = ()
+    """If the row chooses changes of the documents: the rows that led to these changes, in order."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmitEvent(Request[None]):
+    """A notification without an answer: an event for logs, notifications and the timeline. No decision uses it."""
+
+    event: str
+    fields: Mapping[str, JSON] = field(default_factory=dict)
+
+
+# -------------------------------------------------------------------------------------------- the watchdog's client
+
+
+@dataclass(frozen=True, slots=True)
+class Accepted:
+    deadline_s: float = 0.0
+    """In the answer to :class:`ResumeWatchdog`: the deadline that was taken over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Refused:
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class OpenWatchdog(Request[Accepted | Refused]):
+    """Become a client of the multiplexer. The node is then reset at the deadline unless it is moved in time."""
+
+    deadline_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class ResumeWatchdog(Request[Accepted | Refused]):
+    """Become a client in the place of one that has vanished, with its deadline. After any refusal but
+    :data:`NO_DEADLINE`, such a deadline may be left."""
+
+
+NO_ANSWER = Refused("timed out waiting for the multiplexer")
+"""The request may have taken effect all the same."""
+NO_DEADLINE = Refused("the watchdog is closed, or the deadline has passed")
+"""The refusal of a multiplexer that has no clients."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeepAlive(Request[Accepted | Refused]):
+    """Move this client's deadline. Refused if the current deadline has passed: the node will be reset."""
+
+    deadline_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class CloseWatchdog(Request[Accepted | Refused]):
+    """Stop being a client, so that this client's deadline no longer resets the node."""
+
+
+# ------------------------------------------------------------------------------------- lease extension by peers
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseMessage:
+    """A request of ``node`` to extend its lease, or the agreement of ``node``; ``number`` identifies the request."""
+
+    node: str
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskPeers(Request[None]):
+    """Ask the CRMs of these nodes to extend this node's lease, without waiting. Messages may be lost or delayed."""
+
+    peers: tuple[str, ...]
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class CollectAgreements(Request[tuple[LeaseMessage, ...]]):
+    """The authentic agreements that have arrived since the last request, to requests of this process run only."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]]):
+    """The authentic requests that have arrived since the last request, at most one per node. An arrival ends a CRM's
+    :class:`Sleep`."""
+
+
+@dataclass(frozen=True, slots=True)
+class SendAgreement(Request[None]):
+    """Agree to the request of ``peer`` that was collected last, without waiting."""
+
+    peer: str
+    number: int
+
+
+# -------------------------------------------------------------------------------------- workers and their services
+
+
+class Purpose(Enum):
+    """Why an LRM has a job. Only a request of the master has an id of its own, and gets an answer."""
+
+    REQUEST = "request"
+    UPKEEP = "upkeep"
+    """Keep a service running while the master cannot be reached."""
+    SHUTDOWN = "shutdown"
+    """Stop a service because its node shuts down."""
+    KILL = "kill"
+    COPY = "copy"
+    """Search for a second copy, or stop it."""
+
+    def make_request_id(self, sid: str) -> str:
+        """Return the id under which traces and outcomes show the service's job, in place of an id of the master."""
+        return f"{self.value} {sid}"
+
+    @classmethod
+    def from_request_id(cls, request_id: str) -> Purpose:
+        """Return the purpose of the job with this id. An id of the master has no space."""
+        word, space, _ = request_id.partition(" ")
+        return _PURPOSES.get(word, cls.REQUEST) if space else cls.REQUEST
+
+
+_PURPOSES = {purpose.value: purpose for purpose in Purpose}
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """The task of one worker: bring a service into the state that the record with this ``request_id`` requests."""
+
+    request_id: str
+    sid: str
+    state: str
+    config: Mapping[str, JSON]
+    target: str = ""
+    timeout_s: float | None = None
+    here: bool = True
+    """Whether the resources document places the service on this node; for a live move, on any node."""
+    retries_left: int = 0
+    """How many more failed starts are retried on this node before the failure is reported to the master."""
+    tries: int = 0
+    """How many starts of this request have failed here."""
+    version: int = 0
+    """The version of the service's configuration."""
+    restart: bool = False
+    """Whether an operator has requested a restart since the service was started here."""
+    crash_looping: bool = False
+    """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
+    is_exit_expected: bool = False
+    """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
+    shared_storage: bool = True
+    """False if the operator has declared that the service uses no shared storage."""
+    released_by: tuple[str, ...] = ()
+    """The nodes from which the service may be taken over."""
+    is_recovered: bool = False
+    """See the worker's fact RECOVERED."""
+    is_urgent: bool = False
+    """See the worker's fact URGENT."""
+    checks: Mapping[str, JSON] = field(default_factory=dict)
+    """The settings of its health checks, by the name of a member or WHOLE."""
+    is_target_overdue: bool = False
+    """Whether a live move has waited too long for the target's LRM, or was cancelled meanwhile."""
+    is_safe_to_kill: bool = False
+    """Whether the operator has declared that a kill of the service may replace a reset of its node."""
+    follows_upgrade: bool = False
+    """Whether the service was last found down during a package upgrade, so that its end is no failure."""
+    optional_members: tuple[str, ...] = ()
+    """The names of the group's members whose failure leaves the others running."""
+    stopped_members: tuple[str, ...] = ()
+    """The names of the members that must not run."""
+    member_restarts: Mapping[str, int] = field(default_factory=dict)
+    """By member: the number of a requested restart. A check stops the member, and the next one starts it."""
+    max_start_pause_s: float = 0.0
+    """For these three kinds of members: the longest pause before a failed start or stop is tried again."""
+
+    @property
+    def purpose(self) -> Purpose:
+        return Purpose.from_request_id(self.request_id)
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Why an operation on a service failed. Decisions depend only on the flags."""
+
+    reason: str
+    at_s: float
+    """When it failed, by the node's time of day."""
+    tries: int = 0
+    """How many starts of the same request had failed on that node by then, if more are to follow there."""
+    is_cleanup: bool = False
+    """Whether the operation was the stop of a service that a probe had found broken."""
+    is_for_shutdown: bool = False
+    """Whether the operation was a stop for the shutdown of the node."""
+    has_interrupted: bool = False
+    """Whether the operation was a live move during which the service may have stood still."""
+
+
+WHOLE = ""
+"""Stands for a service itself, in place of a member."""
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """The state of a service or a member that has a health check, or of a member that does not run."""
+
+    state: str
+    """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
+    reason: str = ""
+    is_detached: bool = False
+    """Whether the member is optional, stopped by an operator, or new. For its states, see
+    hacore.core.documents.checks."""
+
+
+PACKAGE_UPGRADE = "package upgrade"
+"""The operation of a service whose software the node's package manager is changing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Busy:
+    """A lock on a service by an operation outside hacore, such as a backup."""
+
+    operation: str
+    """Its name, such as ``backup``."""
+    is_in_progress: bool = True
+    """False if the operation has ended, and has left its lock."""
+    advice: str = ""
+    """How an operator can end such a lock."""
+    is_paused: bool = False
+    """Whether the operation has stopped or paused the service, although parts of it may exist."""
+
+    @property
+    def is_upgrade(self) -> bool:
+        return self.operation == PACKAGE_UPGRADE
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
+    whether the service runs."""
+
+    request_id: str
+    sid: str
+    code: str
+    started: bool = False
+    """Whether the worker has requested a start. Otherwise a running service was started earlier."""
+    problem: Problem | None = field(default=None, compare=False)
+    """Added by the host: the last operation that failed."""
+    failed_member: str = ""
+    """The member of a group that was found to have failed."""
+    is_absent: bool = False
+    """Whether a new service, or one whose live move has failed, was found not to run."""
+    holder: str = field(default="", compare=False)
+    """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
+    busy: Busy | None = None
+    """The lock that the last probe has found, unless the worker has ended it."""
+    health: Mapping[str, Health] = field(default_factory=dict, compare=False)
+    """Added by the host, by member or WHOLE: see :mod:`hacore.core.evidence.health`."""
+    detection_s: float = field(default=0.0, compare=False)
+    """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
+    copied_members: tuple[str, ...] = field(default=(), compare=False)
+    """Of a search for second copies: the members of the group that it has found."""
+    is_self_reporting: bool = field(default=False, compare=False)
+    """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
+    failed_optional: tuple[str, ...] = ()
+    """The optional members that were found to have failed."""
+    is_updated: bool = False
+    """Whether a probe has reported :attr:`Observation.is_updated`."""
+    is_resumed: bool = False
+    """Whether the worker has started a required member that an operator had stopped."""
+    is_core_intact: bool = False
+    """Whether the only probe has reported :attr:`Observation.is_core_intact`, so that ``down`` is no exit."""
+
+
+EXIT_NOTICE = "may_have_ended"
+"""The code of an outcome without a job or a request id, by which the host reports that a service may have ended,
+or that its health has changed.
+
+Such a notice may be missing or false, so it only makes the next check of the service due at once."""
+HANG_NOTICE = "hangs"
+"""The code of such an outcome for a job that is past its deadline. The host repeats it as long as the job hangs."""
+STATE_DISK = "disk"
+"""Stands for the disk with the node's state in a :data:`HANG_NOTICE`, in place of a service."""
+
+
+@dataclass(frozen=True, slots=True)
+class Spawn(Request[None]):
+    """Start a worker for a job; it runs in parallel with the daemon's rounds."""
+
+    job: Job
+
+
+@dataclass(frozen=True, slots=True)
+class CollectOutcomes(Request[tuple[Outcome, ...]]):
+    """The outcomes of the workers that have finished since the last request, each once; and the host's notices."""
+
+
+@dataclass(frozen=True, slots=True)
+class FindResetReasons(Request[tuple[str, ...]]):
+    """Find out why a kill of the services of these jobs cannot replace a reset: sentences that name the service.
+
+    The answer is empty only if all these services are declared safe to kill, and no finding vetoes that. It arrives
+    at ``until_s`` at the latest, and includes the LRM's own reasons, ``known``.
+
+    The kill destroys the evidence, so the host records the reasons before it answers, and repeats them to every LRM
+    until the node is reset. Without jobs, the host examines nothing and answers at once.
+    """
+
+    jobs: tuple[Job, ...]
+    until_s: float
+    known: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class KillServices(Request[bool]):
+    """End all workers, discard their outcomes, and stop the services of these jobs by force, all at the same time.
+
+    Answers True once it is verified that nothing of these services runs here, and that no operation on any service is
+    in progress. Answers False at ``until_s`` at the latest.
+    """
+
+    jobs: tuple[Job, ...]
+    until_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class EndOrphans(Request[bool]):
+    """End the commands that workers of a killed LRM have left running, as after their timeouts; services keep running.
+
+    Answers whether none is left.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class ListStarted(Request[tuple[str, ...]]):
+    """List the services that were started on this node since it booted, and have not been stopped."""
+
+
+@dataclass(frozen=True, slots=True)
+class FindCopies(Request[tuple[Outcome, ...]]):
+    """Search in the background for parts of these services that run on this node, and belong to none of ``own``.
+
+    Answers the outcomes since the last request, each once. Of searches: ``running``, ``absent`` if nothing shows a
+    copy, or ``unknown`` after an interruption. Of :class:`StopCopy`: ``success`` or ``stuck``.
+    """
+
+    jobs: tuple[Job, ...]
+    own: tuple[Job, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StopCopy(Request[None]):
+    """Stop in the background what :class:`FindCopies` would find."""
+
+    job: Job
+    own: tuple[Job, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FindServices(Request[tuple[Outcome, ...]]):
+    """Check in the background whether the services of these jobs run on this node, and change nothing.
+
+    Answers the outcomes since the last request, each once: ``running``, ``absent``, or ``unknown`` if the check failed.
+    """
+
+    jobs: tuple[Job, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """The state of a service on one node."""
+
+    state: Literal["running", "stopped", "broken"]
+    """``broken``: it has failed, or it was started here and is no longer found; only a stop can show its end."""
+    failed_member: str = ""
+    """In a group of which some members run: the first that does not."""
+    is_repairable: bool = False
+    """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
+    busy: Busy | None = None
+    has_local_data: bool = False
+    """Only for a move: whether the service has data that no other node can reach."""
+    is_pinned: bool = False
+    """Only for a move: whether it has such data that cannot be moved."""
+    next_member: str = ""
+    """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
+    running_members: tuple[str, ...] = ()
+    """In a group of which some members run: these members."""
+    failed_optional: tuple[str, ...] = ()
+    """The optional members whose failure this probe has found."""
+    is_updated: bool = False
+    """Whether the group has got its current configuration just now, because all changed members were down."""
+    is_released: bool = False
+    """Whether ``next_member`` has waited for an operator instead."""
+
+    @property
+    def is_core_intact(self) -> bool:
+        """Whether a group is broken without an exit: its start has waited, or only detached members need work."""
+        return not self.failed_member and (self.is_repairable or self.next_member != "")
+
+
+@dataclass(frozen=True, slots=True)
+class Probe(Request[Observation]):
+    """Check the service on this node, without starting or stopping anything."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class Start(Request[None]):
+    """Start the service on this node. Use :class:`Probe` to check whether it runs afterwards."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class RestartMembers(Start):
+    """Stop a member of a group and those after it, and start them again if these stops succeed.
+
+    Optional and stopped members are first stopped or started as the last probe has found due. ``member`` is "" if
+    nothing else is needed.
+    """
+
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
+class Stop(Request[bool]):
+    """Stop the service on this node, by force after ``timeout_s``. Answers whether the stop succeeded."""
+
+    sid: str
+    config: Mapping[str, JSON]
+    timeout_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class AbortOperation(Request[bool]):
+    """End the operation that has locked the service. Answers whether that succeeded."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveLock(Request[bool]):
+    """Remove the lock of an operation that has ended with its node. Answers whether that succeeded."""
+
+    sid: str
+    config: Mapping[str, JSON]
+
+
+@dataclass(frozen=True, slots=True)
+class Migrate(Request[bool]):
+    """Move a service to ``target``; ``live``: while it runs. Of a stopped service, only the data is moved.
+
+    Answers True if the service no longer runs here and, after a live move, runs on the target.
+    """
+
+    sid: str
+    config: Mapping[str, JSON]
+    target: str
+    live: bool = True
+
+
+# ----------------------------------------------------------------------------------------------------- node checks
+
+
+@dataclass(frozen=True, slots=True)
+class RunCheck(Request[None]):
+    """Run a node check once, in the background. If it ``is_awaited``, its result ends a :class:`Sleep`."""
+
+    name: str
+    is_awaited: bool
+    check: JSON = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):
+    """By name: outcome and reason of the runs that have ended since the last request, each once."""
+
+
+# ------------------------------------------------------------------------------------------- the types of services
+
+
+class ServiceDescription(NamedTuple):
+    """A driver's answers about a service with one configuration. They may contain secrets."""
+
+    can_migrate: bool
+    is_identified_by_config: bool
+    uses: tuple[str, ...]
+    """Its id, and what no other service may manage."""
+    instances: tuple[str, ...]
+    """What a probe searches for, per member."""
+    is_complete: bool = True
+    """False if the driver is missing or has failed, so that the service may use anything."""
+    replicas: tuple[str, ...] = ()
+    """The uses that have a replica on each of two nodes. These names are not secret."""
+
+    def includes(self, other: ServiceDescription) -> bool:
+        """Whether the other configuration manages no instance that this one does not."""
+        return set(other.instances) <= set(self.instances)
+
+
+UNKNOWN_USE = -1
+"""Stands for the exclusive uses that are missing in an incomplete description."""
+
+
+class ServiceFacts(NamedTuple):
+    """What the master needs of a service's configurations. Exclusive uses are numbers, valid within one answer."""
+
+    can_migrate: bool
+    is_identified_by_config: bool
+    wanted_uses: tuple[int, ...]
+    """Those of the configuration in the resources document."""
+    admitted_uses: tuple[int, ...]
+    earlier_uses: tuple[int, ...]
+    is_changed: bool
+    """Whether the wanted configuration differs from the admitted one."""
+    is_proposed: bool
+    """Whether the master's current search is for the wanted configuration."""
+    needs_search: bool
+    """Whether the wanted configuration manages an instance that the admitted one does not."""
+    replicas: tuple[str, ...] = ()
+    """The replicated data of the admitted configuration."""
+
+    @property
+    def held_uses(self) -> tuple[int, ...]:
+        return self.admitted_uses + self.earlier_uses
+
+
+@dataclass(frozen=True, slots=True)
+class DescribeServices(Request[Mapping[str, ServiceFacts]]):
+    """The facts of each service that is configured or has a record, from its driver. Answered without waiting."""
+
+    snapshot: Snapshot = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CanMigrate(Request[bool]):
+    """Whether the service's driver moves it without stopping it."""
+
+    sid: str
+
+
+# ------------------------------------------------------------------------------------------------- power fencing
+
+
+@dataclass(frozen=True, slots=True)
+class PowerOff(Request[None]):
+    """Have the fencing devices of the node ``target`` switch it off and verify that it is off.
+
+    This runs in parallel with the daemon's rounds. If the node is not verified to be off by ``until_s``, the attempt is
+    abandoned: by then the node's watchdog has reset it.
+    """
+
+    target: str
+    revision: int
+    """The revision of the target's lock, read before this request. It identifies this fencing."""
+    until_s: float
+    levels: JSON = field(repr=False)
+    """The node's devices, as in the settings: levels to try in order; all devices of a level must report off. They may
+    contain passwords, so they are never logged."""
+
+
+@dataclass(frozen=True, slots=True)
+class PowerOutcome:
+    """The result of one power-off. ``off``: every device of one level has switched off and then reported off."""
+
+    target: str
+    revision: int
+    off: bool
+    reason: str = ""
+    """Why the node is not verified to be off."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):
+    """The outcomes of the power-offs that have finished since the last request, each once."""
+
+
+# --------------------------------------------------------------------------------- the multiplexer and its hardware
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A client's message: ``open``, ``resume``, ``keepalive`` or ``close``; ``gone`` if the client has vanished."""
+
+    client: int
+    verb: str
+    deadline_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Receive(Request[Message | None]):
+    """The next message of a client, or None at ``until_s``."""
+
+    until_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Reply(Request[None]):
+    """Answer a client's message."""
+
+    client: int
+    answer: Accepted | Refused
+
+
+@dataclass(frozen=True, slots=True)
+class SaveDeadlines(Request[None]):
+    """Save the deadline of each client for the next multiplexer, in case this one is killed."""
+
+    deadlines: Mapping[int, float]
+
+
+@dataclass(frozen=True, slots=True)
+class OpenHardware(Request[bool]):
+    """Open the hardware watchdog, which then resets the node unless it is fed. False: it could not be opened."""
+
+
+@dataclass(frozen=True, slots=True)
+class FeedHardware(Request[None]):
+    """Feed the hardware watchdog, which then resets the node after ``timeout_s``."""
+
+    timeout_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class ShortenTimeout(Request[None]):
+    """Set the hardware watchdog's shortest timeout, which begins at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class CloseHardware(Request[None]):
+    """Disarm the hardware watchdog (magic close)."""

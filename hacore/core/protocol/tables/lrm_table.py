@@ -1,0 +1,744 @@
+"""The LRM's table: when the LRM may start, stop and move services on its node, and when it may release them.
+
+See :data:`THEORY`, and docs/protocol.md for how the tables work together.
+"""
+
+from __future__ import annotations
+
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.core.protocol.tables import (
+    GRANTED,
+    HEARTBEAT,
+    MAINTENANCE_REQUESTED,
+    QUORATE,
+    RESTART_REQUESTED,
+    SHUTDOWN_REQUESTED,
+)
+
+THEORY = """
+One local resource manager (LRM) runs on each node. It starts, stops and moves services, but only while it is
+*guarded*: it owns the node's lock, and the watchdog will reset the node before that lock can expire.
+
+1. Guarding begins in a fixed order: open the watchdog, take the lock, set the watchdog's deadline, counted from that
+   lock request, **read the status again**, and only then act on it. A pause of any length between two of these steps is
+   harmless: either the watchdog has fired, or the LRM still owns the lock, or nothing was started.
+2. The deadline is absolute: the clock *before* the renewal was sent, plus the watchdog time. So a renewal that took
+   long leaves correspondingly less time.
+3. Each round renews the lock, moves the deadline, reads the documents and works. When the store does not confirm the
+   renewal, the LRM tries to retake the lock, and asks its peers to *extend its lease*. The lock lists these peers, and
+   only their clocks count for its expiry. So the agreement of all peers is as good as a renewal. That means all that
+   the lock *may* list, because a renewal without an answer may have been written. Meanwhile the LRM only restarts
+   services that it already runs: without its answer or its end, no master can have given them to another node.
+4. When the deadline comes close nevertheless, or the master has marked this node (or a service on it) for fencing, the
+   LRM kills its services. It closes the watchdog only if it has verified that nothing is left, and if a kill is as good
+   as a reset. A kill is not if a service can survive it unnoticed, or if the kernel can still deliver a write to shared
+   storage. In all other cases the watchdog resets the node.
+5. To be released from guarding while services run (package update, disarm), the LRM publishes a request with a new
+   *generation* and waits until each of its services is frozen **with that generation**. An older freeze answers an
+   older request and does not count. The publication of the request must be confirmed, with no attempt to publish
+   another mode since: otherwise a delayed ``active`` of this LRM could take effect after it has released its services.
+6. An LRM that returns takes its lock for frozen services too, and publishes mode ``active`` only from a state in which
+   it owns the lock and its watchdog is armed. The master thaws services on ``active`` only. So no service is ever both
+   thawed and unguarded.
+7. In ``wait_for_agent_lock`` the LRM holds neither lock nor watchdog and runs no service that is not frozen, so it can
+   always exit safely from there.
+8. A decision based on a document that was read, and the effect that follows from it, are two rows, because the document
+   may change between them.
+9. If an LRM is killed, the next one ends the commands that its workers have left, and takes over its deadline. It then
+   continues as if it had lost the lock: it must retake the lock, or kill the services, before that deadline. Once a
+   reset is needed, no LRM takes over the deadline, because what the kill has left can no longer be seen.
+10. A shutdown stops the services in every state. Without the store, the stops last at most as long as the lease, and a
+    kill then verifies that nothing is left. Frozen services are guarded again first, so that the master learns of their
+    stop. If that is impossible, as during a disarm, they are stopped without lock and watchdog. Such a stop starts
+    nothing, and is reported only for a frozen service, which nothing but a thaw starts again. If a stop is overdue,
+    the LRM drains its node instead, so that the master can move the other services.
+11. An LRM that cannot open its watchdog reports that defect, and keeps trying. The master treats its node as lost. The
+    same holds if the node's disk or a job hangs.
+"""
+
+INACTIVE_STATES = ("stopped", "freeze", "request_start", "recovery")
+"""The states of a service in which nothing runs that must be guarded."""
+UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
+"""The states of a service in which the master does not freeze it."""
+
+# ---------------------------------------------------------------------------------------------------------- facts
+FENCE_REQUESTED = Fact(
+    "FENCE_REQUESTED", FactSource.READ, "A service of this node is in state fence, or the master has marked this node."
+)
+ACTIVE_SERVICES = Fact(
+    "ACTIVE_SERVICES",
+    FactSource.READ,
+    "A record whose node or target is this node is in a state other than stopped, freeze, request_start and recovery "
+    "(a service in error may still run, so it is guarded too).",
+)
+FROZEN_SERVICES = Fact("FROZEN_SERVICES", FactSource.READ, "A record of this node is in state freeze.")
+RELEASABLE = Fact(
+    "RELEASABLE",
+    FactSource.READ,
+    "Every record whose node or target is this node is stopped, waits in request_start or recovery, or is frozen "
+    "with the generation that this LRM has published.",
+)
+NOTHING_GUARDED = Fact(
+    "NOTHING_GUARDED",
+    FactSource.READ,
+    "No worker runs, all outcomes are published, and every record whose node or target is this node is as for "
+    "RELEASABLE, or new and unanswered.",
+)
+DISARM_REQUESTED = Fact("DISARM_REQUESTED", FactSource.READ, "The manager status holds a disarm request.")
+POLICY_FREEZE = Fact(
+    "POLICY_FREEZE",
+    FactSource.READ,
+    "The shutdown policy freezes services for the kind of shutdown requested, and they are not being moved instead.",
+)
+POLICY_MIGRATE = Fact(
+    "POLICY_MIGRATE",
+    FactSource.READ,
+    "The shutdown policy moves services away before a shutdown, or a stop for it is overdue; and they can move.",
+)
+MODE_ACTIVE = Fact("MODE_ACTIVE", FactSource.READ, "This LRM's published mode is active.")
+MODE_IDLE = Fact("MODE_IDLE", FactSource.READ, "This LRM's published mode is idle.")
+MODE_RESTART = Fact("MODE_RESTART", FactSource.READ, "This LRM's published mode is restart.")
+MODE_SHUTDOWN = Fact("MODE_SHUTDOWN", FactSource.READ, "This LRM's published mode is shutdown.")
+MODE_MAINTENANCE = Fact("MODE_MAINTENANCE", FactSource.READ, "This LRM's published mode is maintenance.")
+MODE_DISARM = Fact("MODE_DISARM", FactSource.READ, "This LRM's published mode is disarm.")
+NO_FREEZE_PENDING = Fact(
+    "NO_FREEZE_PENDING",
+    FactSource.READ,
+    "Every record of this node is as for RELEASABLE, new, in error, being moved, or being recovered: the master will "
+    "not freeze any more services here.",
+)
+LOCK_LEFT_BEHIND = Fact("LOCK_LEFT_BEHIND", FactSource.READ, "The node's lock is still this node's own.")
+WATCHDOG_DEFECT = Fact("WATCHDOG_DEFECT", FactSource.READ, "This node reports that it cannot open its watchdog.")
+JOB_READY = Fact("JOB_READY", FactSource.READ, "A record of this node needs a worker, and a worker may be started.")
+STOP_READY = Fact(
+    "STOP_READY", FactSource.READ, "A service here is not yet stopped for the shutdown, and a worker may be started."
+)
+IDLE_TIMEOUT = Fact(
+    "IDLE_TIMEOUT", FactSource.READ, "No record of this node and no worker for more rounds than the limit."
+)
+
+ACCEPTED = Fact("ACCEPTED", FactSource.LOCAL, "The multiplexer has accepted the last request.")
+WORKER_RUNNING = Fact("WORKER_RUNNING", FactSource.LOCAL, "A worker is running.")
+RELEASE_PUBLISHED = Fact(
+    "RELEASE_PUBLISHED",
+    FactSource.LOCAL,
+    "This LRM's last attempt to publish was a request for release, and the store has confirmed it.",
+)
+ROUND_LATE = Fact(
+    "ROUND_LATE",
+    FactSource.LOCAL,
+    "The round has lasted longer than round_s, and has published or started a worker: the lock must be renewed.",
+)
+RESULTS_NEW = Fact(
+    "RESULTS_NEW",
+    FactSource.LOCAL,
+    "The outcomes of some finished workers are not yet published, or the LRM has not yet reported that it stopped a "
+    "frozen service for the shutdown, or its status still shows an overdue stop of an earlier LRM.",
+)
+ALL_STOPPED = Fact("ALL_STOPPED", FactSource.LOCAL, "Every service of this node has been stopped for the shutdown.")
+GUARD_ATTEMPTS_LEFT = Fact(
+    "GUARD_ATTEMPTS_LEFT",
+    FactSource.LOCAL,
+    "Since the shutdown was requested, the LRM was unguarded for only a few rounds, and began no stop in them.",
+)
+SERVICES_LEFT = Fact(
+    "SERVICES_LEFT", FactSource.LOCAL, "A service may run here, and no attempt to stop it for the shutdown has ended."
+)
+STOPS_UNREPORTED = Fact(
+    "STOPS_UNREPORTED",
+    FactSource.READ,
+    "A frozen service was stopped for the shutdown a few rounds ago at most, and that is not published. No earlier LRM "
+    "has left a deadline, and no disarm lets operators move services.",
+)
+RESUME_DUE = Fact(
+    "RESUME_DUE",
+    FactSource.LOCAL,
+    "An earlier client may have left a deadline with the multiplexer, and this round has not tried to take it over.",
+)
+NOTHING_LEFT = Fact("NOTHING_LEFT", FactSource.LOCAL, "Everything that was just to be ended is verified to have ended.")
+RESET_NEEDED = Fact(
+    "RESET_NEEDED",
+    FactSource.LOCAL,
+    "Since the node booted, an LRM had to kill its services while the node was marked, or while one of them was not "
+    "declared safe to kill, or a finding vetoed that declaration.",
+)
+PEERS_KNOWN = Fact(
+    "PEERS_KNOWN",
+    FactSource.LOCAL,
+    "Since the watchdog was opened, this process has set a deadline for a confirmed lock that lists peers.",
+)
+PEERS_AGREED = Fact(
+    "PEERS_AGREED",
+    FactSource.DEVICE,
+    "All peers have agreed to the open request: those of the last confirmed lock, and of each lock request since.",
+)
+KILL_DUE = Fact("KILL_DUE", FactSource.DEVICE, "At most kill_s are left until the watchdog's deadline.")
+UPKEEP_READY = Fact(
+    "UPKEEP_READY",
+    FactSource.DEVICE,
+    "A service is due for a check, and the last job that this process chose for it was to start or to check it.",
+)
+STOP_DUE = Fact(
+    "STOP_DUE",
+    FactSource.DEVICE,
+    "The node shuts down, its services will not move away, and a worker may be started to stop one of them.",
+)
+STOPS_DONE = Fact(
+    "STOPS_DONE",
+    FactSource.DEVICE,
+    "The node shuts down, all services that it had when the documents were last read are stopped, and no worker runs.",
+)
+
+LOCK_AVAILABLE = Fact(
+    "LOCK_AVAILABLE", FactSource.STORE, "The node's lock is as it was read: free, or this node's own."
+)
+LOCK_OWNED = Fact("LOCK_OWNED", FactSource.STORE, "The node's lock is as this LRM last wrote it: same owner and token.")
+NO_FENCE_MARK = Fact(
+    "NO_FENCE_MARK", FactSource.STORE, "The manager status is as it was read: this node is not marked for fencing."
+)
+STATUS_UNCHANGED = Fact("STATUS_UNCHANGED", FactSource.STORE, "This LRM's status document is as it was read.")
+
+# -------------------------------------------------------------------------------------------------------- actions
+OPEN_WATCHDOG = Action("OPEN_WATCHDOG", Scope.DEVICE, "Become a client of the multiplexer, deadline: now + watchdog_s.")
+KEEP_ALIVE = Action("KEEP_ALIVE", Scope.DEVICE, "Move the deadline to watchdog_s after the last lock request was sent.")
+CLOSE_WATCHDOG = Action("CLOSE_WATCHDOG", Scope.DEVICE, "Stop being a client of the multiplexer.")
+TAKE_LOCK = Action("TAKE_LOCK", Scope.STORE, "Take the node's lock with a new token; read the clock before sending.")
+RENEW_LOCK = Action("RENEW_LOCK", Scope.STORE, "Renew the node's lock; read the clock before sending.")
+RELEASE_LOCK = Action("RELEASE_LOCK", Scope.STORE, "Free the node's lock, and keep its token.")
+PUBLISH = Action("PUBLISH", Scope.STORE, "Write this LRM's status: mode, generation, and outcomes by request id.")
+SPAWN_WORKER = Action("SPAWN_WORKER", Scope.SERVICE, "Start a worker for each chosen job.")
+STOP_UNGUARDED = Action(
+    "STOP_UNGUARDED", Scope.SERVICE, "Begin the stops for the shutdown that are due, without lock and watchdog."
+)
+END_ORPHANS = Action("END_ORPHANS", Scope.SERVICE, "End the commands that the workers of a killed LRM have left.")
+RESUME_WATCHDOG = Action("RESUME_WATCHDOG", Scope.DEVICE, "Take over the deadline of a vanished client, unchanged.")
+ASK_PEERS = Action(
+    "ASK_PEERS", Scope.DEVICE, "Repeat the open request to extend the lease, or read the clock and send a new one."
+)
+EXTEND_DEADLINE = Action(
+    "EXTEND_DEADLINE", Scope.DEVICE, "Move the deadline to watchdog_s after the open request was first sent; close it."
+)
+KILL_SERVICES = Action(
+    "KILL_SERVICES", Scope.SERVICE, "End all workers, kill all services of this node, and verify that nothing is left."
+)
+
+LIST_PEERS = Action("LIST_PEERS", Scope.LOCAL, "From now on, list the nodes that are online as the lock's peers.")
+CHOOSE_UPKEEP = Action("CHOOSE_UPKEEP", Scope.LOCAL, "Remember a job that starts such a service unless it runs.")
+SET_MODE_ACTIVE = Action("SET_MODE_ACTIVE", Scope.LOCAL, "The mode to publish is active.")
+SET_MODE_IDLE = Action("SET_MODE_IDLE", Scope.LOCAL, "The mode to publish is idle.")
+SET_MODE_RESTART = Action("SET_MODE_RESTART", Scope.LOCAL, "The mode to publish is restart, with a new generation.")
+SET_MODE_SHUTDOWN = Action("SET_MODE_SHUTDOWN", Scope.LOCAL, "The mode to publish is shutdown.")
+SET_MODE_MAINTENANCE = Action("SET_MODE_MAINTENANCE", Scope.LOCAL, "The mode to publish is maintenance.")
+SET_MODE_DISARM = Action("SET_MODE_DISARM", Scope.LOCAL, "The mode to publish is disarm, with a new generation.")
+CHOOSE_JOB = Action("CHOOSE_JOB", Scope.LOCAL, "Remember the job that has waited longest, or many checks or starts.")
+CHOOSE_STOP = Action("CHOOSE_STOP", Scope.LOCAL, "Remember a service that must be stopped for the shutdown.")
+
+# -------------------------------------------------------------------------------------------------- named guards
+EXIT_REQUESTED = RESTART_REQUESTED | SHUTDOWN_REQUESTED
+EXIT_STOPS_SERVICES = ~RESTART_REQUESTED & SHUTDOWN_REQUESTED & ~POLICY_MIGRATE
+EXIT_FREEZES_SERVICES = RESTART_REQUESTED | (SHUTDOWN_REQUESTED & POLICY_FREEZE)
+EXIT_WITH_FAILOVER = EXIT_STOPS_SERVICES & ~POLICY_FREEZE
+"""Services are stopped here, and started on other nodes at once."""
+EXIT_DRAINS_NODE = ~RESTART_REQUESTED & SHUTDOWN_REQUESTED & POLICY_MIGRATE
+DRAIN_REQUESTED = EXIT_DRAINS_NODE | (~EXIT_REQUESTED & MAINTENANCE_REQUESTED)
+CAN_DRAIN = DRAIN_REQUESTED & ~FROZEN_SERVICES
+"""Frozen services cannot be moved: the LRM must publish ``active`` first, so that the master thaws them."""
+DISARM_DUE = DISARM_REQUESTED & ((~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED) | (DRAIN_REQUESTED & FROZEN_SERVICES))
+RELEASED_FOR_RESTART = RELEASE_PUBLISHED & ~SHUTDOWN_REQUESTED
+NOTHING_REQUESTED = ~EXIT_REQUESTED & ~MAINTENANCE_REQUESTED & ~DISARM_REQUESTED
+SHOULD_BE_ACTIVE = NOTHING_REQUESTED | (~DISARM_REQUESTED & DRAIN_REQUESTED & FROZEN_SERVICES)
+
+STATES = (
+    State("wait_for_agent_lock", "Holds neither lock nor watchdog; runs no service that is not frozen."),
+    State("wait.orphans_answered", "The commands of a killed LRM have ended, or have not.", "wait_for_agent_lock"),
+    State("wait.resume_answered", "The multiplexer has passed on a deadline, or has not.", "wait_for_agent_lock"),
+    State("wait.publishing", "About to publish a mode.", "wait_for_agent_lock"),
+    State("wait.releasing", "About to free a lock that was left behind.", "wait_for_agent_lock"),
+    State("wait.arming", "Services need guarding: about to open the watchdog.", "wait_for_agent_lock"),
+    State("wait.watchdog_answered", "The multiplexer has answered.", "wait_for_agent_lock"),
+    State("wait.lock_answered", "The store has confirmed the lock, or has not.", "wait_for_agent_lock"),
+    State("wait.round_done", "The round is done.", "wait_for_agent_lock"),
+    State("active", "Owns the lock, the watchdog is armed: a round begins."),
+    State("active.renewing", "About to renew the lock.", "active"),
+    State("active.lock_answered", "The store has confirmed the lock, or has not.", "active"),
+    State("active.deadline_answered", "The multiplexer has accepted or refused the new deadline.", "active"),
+    State("active.working", "Guarded: carries out the master's requests.", "active"),
+    State("active.spawning", "About to start a worker.", "active"),
+    State("active.publishing", "About to publish mode and outcomes.", "active"),
+    State("active.publish_answered", "The store has confirmed the publication, or has not.", "active"),
+    State("active.closing", "Released: about to close the watchdog and wait.", "active"),
+    State("active.releasing", "The watchdog is closed: about to free the lock and wait.", "active"),
+    State("active.closing_to_exit", "Released: about to close the watchdog and exit.", "active"),
+    State("active.releasing_to_exit", "The watchdog is closed: about to free the lock and exit.", "active"),
+    State("active.round_done", "The round is done.", "active"),
+    State("maintenance", "Guarded as in active, while services move away: a round begins."),
+    State("maintenance.renewing", "About to renew the lock.", "maintenance"),
+    State("maintenance.lock_answered", "The store has confirmed the lock, or has not.", "maintenance"),
+    State("maintenance.deadline_answered", "The multiplexer has accepted or refused the new deadline.", "maintenance"),
+    State("maintenance.working", "Guarded: carries out the master's requests.", "maintenance"),
+    State("maintenance.spawning", "About to start a worker.", "maintenance"),
+    State("maintenance.publishing", "About to publish outcomes.", "maintenance"),
+    State("maintenance.publish_answered", "The store has confirmed the publication, or has not.", "maintenance"),
+    State("maintenance.closing", "All services have moved away: about to close the watchdog.", "maintenance"),
+    State("maintenance.releasing", "The watchdog is closed: about to free the lock.", "maintenance"),
+    State("maintenance.round_done", "The round is done.", "maintenance"),
+    State(
+        "maintenance.empty",
+        "Holds neither lock nor watchdog, and runs no services, until maintenance is over.",
+        "maintenance",
+    ),
+    State("maintenance.empty_round_done", "The round is done.", "maintenance"),
+    State("lost_agent_lock", "The lock is not confirmed: services keep running only while peers extend the lease."),
+    State("lost.retaking_lock", "About to take the lock again.", "lost_agent_lock"),
+    State("lost.retake_answered", "The store has confirmed the lock, or has not.", "lost_agent_lock"),
+    State(
+        "lost.closing_to_exit", "Nothing here needs guarding: about to close the watchdog and exit.", "lost_agent_lock"
+    ),
+    State("lost.extending", "The store has not confirmed the lock: have the peers agreed?", "lost_agent_lock"),
+    State("lost.deadline_answered", "The multiplexer has accepted or refused the new deadline.", "lost_agent_lock"),
+    State("lost.working", "The lease is extended: keeps the running services running.", "lost_agent_lock"),
+    State("lost.spawning", "About to start a worker.", "lost_agent_lock"),
+    State("lost.stopping", "About to start a worker that stops a service for the shutdown.", "lost_agent_lock"),
+    State("lost.killing", "The lease ends: about to kill all services.", "lost_agent_lock"),
+    State("lost.kill_answered", "Nothing is left of the services, or something may be.", "lost_agent_lock"),
+    State("lost.releasing", "The watchdog is closed: about to free the lock and wait.", "lost_agent_lock"),
+    State("lost.round_done", "The round is done.", "lost_agent_lock"),
+    State("exited", "The process has exited in an orderly way.", final=True),
+)
+
+
+def renewal_rows(state: str) -> tuple[Row, ...]:
+    """Rows that begin a guarded round: check for a fence mark, renew the lock, move the watchdog's deadline."""
+    renewing, lock_answered, deadline_answered, working = (
+        f"{state}.{phase}" for phase in ("renewing", "lock_answered", "deadline_answered", "working")
+    )
+    return (
+        Row(
+            f"lrm.{state}.fenced",
+            state,
+            FENCE_REQUESTED,
+            "lost.round_done",
+            why="the master waits for the end of this node's services",
+        ),
+        Row(f"lrm.{state}.begin_round", state, ALWAYS, renewing),
+        Row(
+            f"lrm.{state}.renew_lock", renewing, ALWAYS, lock_answered, do=(LIST_PEERS, RENEW_LOCK), given=(LOCK_OWNED,)
+        ),
+        Row(f"lrm.{state}.confirmed", lock_answered, GRANTED, deadline_answered, do=(KEEP_ALIVE,)),
+        Row(f"lrm.{state}.unconfirmed", lock_answered, ALWAYS, "lost.extending", why="no answer counts as no"),
+        Row(f"lrm.{state}.guarded", deadline_answered, ACCEPTED, working),
+        Row(
+            f"lrm.{state}.deadline_passed",
+            deadline_answered,
+            ALWAYS,
+            "lost.round_done",
+            why="the old deadline has passed: the node will be reset",
+        ),
+    )
+
+
+def work_rows(state: str, job_guard: Guard) -> tuple[Row, ...]:
+    """Rows that publish outcomes and start workers, one at a time; the status is read again before each step."""
+    working, spawning, publishing, publish_answered, round_done = (
+        f"{state}.{phase}" for phase in ("working", "spawning", "publishing", "publish_answered", "round_done")
+    )
+    return (
+        Row(f"lrm.{state}.report", working, RESULTS_NEW, publishing),
+        Row(f"lrm.{state}.job", working, job_guard, spawning, do=(CHOOSE_JOB,)),
+        Row(f"lrm.{state}.spawn", spawning, ALWAYS, working, do=(SPAWN_WORKER,)),
+        Row(f"lrm.{state}.publish", publishing, ALWAYS, publish_answered, do=(PUBLISH,), given=(STATUS_UNCHANGED,)),
+        Row(f"lrm.{state}.published", publish_answered, GRANTED, working),
+        Row(
+            f"lrm.{state}.not_published",
+            publish_answered,
+            ALWAYS,
+            round_done,
+            why="publish again in the next round, on what is read then",
+        ),
+        Row(f"lrm.{state}.end_round", round_done, ALWAYS, state, do=(HEARTBEAT,), ends_round=True),
+    )
+
+
+RESUME_ROWS = (
+    Row("lrm.wait.end_orphans", "wait_for_agent_lock", RESUME_DUE, "wait.orphans_answered", do=(END_ORPHANS,)),
+    Row(
+        "lrm.wait.reset_needed",
+        "wait.orphans_answered",
+        RESET_NEEDED,
+        "wait_for_agent_lock",
+        why="with the deadline, this LRM could regain the lock and prevent the reset",
+    ),
+    Row(
+        "lrm.wait.resume",
+        "wait.orphans_answered",
+        NOTHING_LEFT,
+        "wait.resume_answered",
+        do=(RESUME_WATCHDOG,),
+        why="no service is started any more without this LRM",
+    ),
+    Row("lrm.wait.orphans_left", "wait.orphans_answered", ALWAYS, "wait_for_agent_lock"),
+    Row("lrm.wait.resumed", "wait.resume_answered", ACCEPTED, "lost_agent_lock", why="services may run here"),
+    Row("lrm.wait.not_resumed", "wait.resume_answered", ALWAYS, "wait_for_agent_lock"),
+)
+
+UNGUARDED_SHUTDOWN_ROWS = (
+    Row(
+        "lrm.wait.guard_to_stop",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & GUARD_ATTEMPTS_LEFT & QUORATE & FROZEN_SERVICES & ~DISARM_REQUESTED,
+        "wait.arming",
+        why="the shutdown policy applies to frozen services, too",
+    ),
+    Row(
+        "lrm.wait.await_store",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & GUARD_ATTEMPTS_LEFT & ~QUORATE & SERVICES_LEFT,
+        "wait.round_done",
+    ),
+    Row(
+        "lrm.wait.stop",
+        "wait_for_agent_lock",
+        SHUTDOWN_REQUESTED & SERVICES_LEFT,
+        "wait.round_done",
+        do=(STOP_UNGUARDED,),
+        why="otherwise the init system would kill them",
+    ),
+    Row(
+        "lrm.wait.report_stops",
+        "wait_for_agent_lock",
+        QUORATE & STOPS_UNREPORTED,
+        "wait.publishing",
+        why="if this node does not return, these services need no confirmation that it is off",
+    ),
+)
+
+WAIT_ROWS = (
+    Row(
+        "lrm.wait.quit",
+        "wait_for_agent_lock",
+        EXIT_REQUESTED,
+        "exited",
+        ends_round=True,
+        why="neither lock nor watchdog is held",
+    ),
+    Row("lrm.wait.no_quorum", "wait_for_agent_lock", ~QUORATE, "wait.round_done"),
+    Row(
+        "lrm.wait.set_mode_disarm",
+        "wait_for_agent_lock",
+        DISARM_REQUESTED & ~(MODE_DISARM & RELEASE_PUBLISHED),
+        "wait.publishing",
+        do=(SET_MODE_DISARM,),
+        why="a delayed write by an earlier process run may still take effect; after this one it cannot",
+    ),
+    Row(
+        "lrm.wait.lock_left_behind",
+        "wait_for_agent_lock",
+        DISARM_REQUESTED & NOTHING_GUARDED & LOCK_LEFT_BEHIND,
+        "wait.releasing",
+        why="its release was lost, or the node was reset; services here are frozen or untouched, so freeing it is safe",
+    ),
+    Row("lrm.wait.disarmed", "wait_for_agent_lock", DISARM_REQUESTED, "wait.round_done"),
+    Row(
+        "lrm.wait.fenced", "wait_for_agent_lock", FENCE_REQUESTED, "wait.round_done", why="not before the fence is done"
+    ),
+    Row(
+        "lrm.wait.needed",
+        "wait_for_agent_lock",
+        ACTIVE_SERVICES | FROZEN_SERVICES | WATCHDOG_DEFECT,
+        "wait.arming",
+        why="only a watchdog that has been opened ends the report of its defect",
+    ),
+    Row(
+        "lrm.wait.set_mode_maintenance",
+        "wait_for_agent_lock",
+        MAINTENANCE_REQUESTED & ~MODE_MAINTENANCE,
+        "wait.publishing",
+        do=(SET_MODE_MAINTENANCE,),
+    ),
+    Row("lrm.wait.maintenance", "wait_for_agent_lock", MAINTENANCE_REQUESTED, "maintenance.empty"),
+    Row(
+        "lrm.wait.set_mode_idle",
+        "wait_for_agent_lock",
+        ~MODE_IDLE,
+        "wait.publishing",
+        do=(SET_MODE_IDLE,),
+        why="no service here is frozen, so this cannot cause a thaw",
+    ),
+    Row("lrm.wait.idle", "wait_for_agent_lock", ALWAYS, "wait.round_done"),
+    Row("lrm.wait.publish", "wait.publishing", ALWAYS, "wait.round_done", do=(PUBLISH,), given=(STATUS_UNCHANGED,)),
+    Row("lrm.wait.release", "wait.releasing", ALWAYS, "wait.round_done", do=(RELEASE_LOCK,), given=(LOCK_OWNED,)),
+    Row(
+        "lrm.wait.arm",
+        "wait.arming",
+        ALWAYS,
+        "wait.watchdog_answered",
+        do=(OPEN_WATCHDOG,),
+        why="open the watchdog before taking the lock",
+    ),
+    Row(
+        "lrm.wait.take_lock",
+        "wait.watchdog_answered",
+        ACCEPTED,
+        "wait.lock_answered",
+        do=(LIST_PEERS, TAKE_LOCK),
+        given=(LOCK_AVAILABLE, NO_FENCE_MARK),
+    ),
+    Row(
+        "lrm.wait.unarmed", "wait.watchdog_answered", ALWAYS, "wait.round_done", why="without a watchdog nothing starts"
+    ),
+    Row("lrm.wait.granted", "wait.lock_answered", GRANTED, "active.deadline_answered", do=(KEEP_ALIVE,)),
+    Row(
+        "lrm.wait.refused",
+        "wait.lock_answered",
+        ALWAYS,
+        "wait.round_done",
+        do=(CLOSE_WATCHDOG,),
+        why="nothing was started",
+    ),
+    Row("lrm.wait.end_round", "wait.round_done", ALWAYS, "wait_for_agent_lock", do=(HEARTBEAT,), ends_round=True),
+)
+
+ACTIVE_ROWS = (
+    *renewal_rows("active"),
+    Row(
+        "lrm.active.no_quorum",
+        "active.working",
+        ~QUORATE,
+        "active.round_done",
+        why="act only on documents that were just read",
+    ),
+    Row("lrm.active.marked", "active.working", FENCE_REQUESTED, "lost.round_done"),
+    Row(
+        "lrm.active.round_late",
+        "active.working",
+        ROUND_LATE,
+        "active.round_done",
+        why="however slow the store, renew first",
+    ),
+    Row(
+        "lrm.active.set_mode_restart",
+        "active.working",
+        EXIT_FREEZES_SERVICES & ~(MODE_RESTART & RELEASE_PUBLISHED),
+        "active.publishing",
+        do=(SET_MODE_RESTART,),
+        why="a request that the master answers by freezing the services",
+    ),
+    Row(
+        "lrm.active.set_mode_shutdown",
+        "active.working",
+        EXIT_WITH_FAILOVER & ~MODE_SHUTDOWN,
+        "active.publishing",
+        do=(SET_MODE_SHUTDOWN,),
+    ),
+    Row(
+        "lrm.active.set_mode_maintenance",
+        "active.working",
+        CAN_DRAIN & ~MODE_MAINTENANCE,
+        "active.publishing",
+        do=(SET_MODE_MAINTENANCE,),
+    ),
+    Row(
+        "lrm.active.set_mode_disarm",
+        "active.working",
+        DISARM_DUE & ~(MODE_DISARM & RELEASE_PUBLISHED),
+        "active.publishing",
+        do=(SET_MODE_DISARM,),
+    ),
+    Row(
+        "lrm.active.set_mode_idle",
+        "active.working",
+        NOTHING_REQUESTED & IDLE_TIMEOUT & ~MODE_IDLE,
+        "active.publishing",
+        do=(SET_MODE_IDLE,),
+        why="published before the release: a service configured from now on is left alone until an LRM guards it",
+    ),
+    Row("lrm.active.idle", "active.working", NOTHING_REQUESTED & IDLE_TIMEOUT, "active.closing"),
+    Row(
+        "lrm.active.set_mode_active",
+        "active.working",
+        SHOULD_BE_ACTIVE & ~MODE_ACTIVE,
+        "active.publishing",
+        do=(SET_MODE_ACTIVE,),
+        why="lock and watchdog are held: now the master may thaw the services",
+    ),
+    Row("lrm.active.maintain", "active.working", CAN_DRAIN, "maintenance.working"),
+    Row("lrm.active.stop", "active.working", EXIT_STOPS_SERVICES & STOP_READY, "active.spawning", do=(CHOOSE_STOP,)),
+    *work_rows("active", ~EXIT_STOPS_SERVICES & JOB_READY),
+    Row(
+        "lrm.active.exit_frozen",
+        "active.working",
+        RESTART_REQUESTED & RELEASABLE & ~WORKER_RUNNING,
+        "active.closing_to_exit",
+        why="the freeze is acknowledged: services keep running, and hacore leaves them alone",
+    ),
+    Row(
+        "lrm.active.exit_stopped",
+        "active.working",
+        EXIT_WITH_FAILOVER & ALL_STOPPED & ~WORKER_RUNNING,
+        "active.closing_to_exit",
+        why="nothing runs here: the lock is freed at once, so services can start on other nodes",
+    ),
+    Row(
+        "lrm.active.exit_stopped_and_frozen",
+        "active.working",
+        EXIT_STOPS_SERVICES & POLICY_FREEZE & NO_FREEZE_PENDING & ALL_STOPPED & ~WORKER_RUNNING,
+        "active.closing_to_exit",
+        why="a reboot: services are stopped here, and frozen until this node returns",
+    ),
+    Row("lrm.active.disarm", "active.working", DISARM_DUE & RELEASABLE & ~WORKER_RUNNING, "active.closing"),
+    Row("lrm.active.done", "active.working", ALWAYS, "active.round_done"),
+    Row("lrm.active.close", "active.closing", ALWAYS, "active.releasing", do=(CLOSE_WATCHDOG,)),
+    Row("lrm.active.release", "active.releasing", ALWAYS, "wait.round_done", do=(RELEASE_LOCK,), given=(LOCK_OWNED,)),
+    Row("lrm.active.close_to_exit", "active.closing_to_exit", ALWAYS, "active.releasing_to_exit", do=(CLOSE_WATCHDOG,)),
+    Row(
+        "lrm.active.exit",
+        "active.releasing_to_exit",
+        ALWAYS,
+        "exited",
+        do=(RELEASE_LOCK,),
+        given=(LOCK_OWNED,),
+        ends_round=True,
+    ),
+)
+
+MAINTENANCE_ROWS = (
+    *renewal_rows("maintenance"),
+    Row("lrm.maintenance.no_quorum", "maintenance.working", ~QUORATE, "maintenance.round_done"),
+    Row("lrm.maintenance.marked", "maintenance.working", FENCE_REQUESTED, "lost.round_done"),
+    Row("lrm.maintenance.round_late", "maintenance.working", ROUND_LATE, "maintenance.round_done"),
+    Row("lrm.maintenance.over", "maintenance.working", ~CAN_DRAIN, "active.working"),
+    *work_rows("maintenance", JOB_READY),
+    Row(
+        "lrm.maintenance.emptied",
+        "maintenance.working",
+        RELEASABLE & ~WORKER_RUNNING,
+        "maintenance.closing",
+        why="nothing runs here",
+    ),
+    Row("lrm.maintenance.done", "maintenance.working", ALWAYS, "maintenance.round_done"),
+    Row("lrm.maintenance.close", "maintenance.closing", ALWAYS, "maintenance.releasing", do=(CLOSE_WATCHDOG,)),
+    Row(
+        "lrm.maintenance.release",
+        "maintenance.releasing",
+        ALWAYS,
+        "maintenance.empty_round_done",
+        do=(RELEASE_LOCK,),
+        given=(LOCK_OWNED,),
+    ),
+    Row("lrm.empty.quit", "maintenance.empty", EXIT_REQUESTED, "exited", ends_round=True, why="no lock is held"),
+    Row("lrm.empty.no_quorum", "maintenance.empty", ~QUORATE, "maintenance.empty_round_done"),
+    Row(
+        "lrm.empty.over",
+        "maintenance.empty",
+        ~MAINTENANCE_REQUESTED | DISARM_REQUESTED | ACTIVE_SERVICES | FROZEN_SERVICES,
+        "wait_for_agent_lock",
+        why="the next step is decided in the state that holds neither lock nor watchdog",
+    ),
+    Row("lrm.empty.stay", "maintenance.empty", ALWAYS, "maintenance.empty_round_done"),
+    Row(
+        "lrm.empty.end_round",
+        "maintenance.empty_round_done",
+        ALWAYS,
+        "maintenance.empty",
+        do=(HEARTBEAT,),
+        ends_round=True,
+    ),
+)
+
+LOST_ROWS = (
+    Row("lrm.lost.no_quorum", "lost_agent_lock", ~QUORATE, "lost.extending"),
+    Row("lrm.lost.fenced", "lost_agent_lock", FENCE_REQUESTED, "lost.killing"),
+    Row(
+        "lrm.lost.quit",
+        "lost_agent_lock",
+        EXIT_REQUESTED & RELEASABLE & ~WORKER_RUNNING & (~FROZEN_SERVICES | RELEASED_FOR_RESTART),
+        "lost.closing_to_exit",
+        why="while services may run here, or the master may thaw them, the LRM stays",
+    ),
+    Row("lrm.lost.retry", "lost_agent_lock", ALWAYS, "lost.retaking_lock"),
+    Row(
+        "lrm.lost.take_lock",
+        "lost.retaking_lock",
+        ALWAYS,
+        "lost.retake_answered",
+        do=(TAKE_LOCK,),
+        given=(LOCK_AVAILABLE, NO_FENCE_MARK),
+    ),
+    Row("lrm.lost.regained", "lost.retake_answered", GRANTED, "active.deadline_answered", do=(KEEP_ALIVE,)),
+    Row("lrm.lost.not_regained", "lost.retake_answered", ALWAYS, "lost.extending"),
+    Row("lrm.lost.exit", "lost.closing_to_exit", ALWAYS, "exited", do=(CLOSE_WATCHDOG,), ends_round=True),
+    Row("lrm.lost.end_round", "lost.round_done", ALWAYS, "lost_agent_lock", do=(HEARTBEAT,), ends_round=True),
+)
+
+OUTAGE_ROWS = (
+    Row(
+        "lrm.lost.extend",
+        "lost.extending",
+        PEERS_AGREED,
+        "lost.deadline_answered",
+        do=(EXTEND_DEADLINE,),
+        why="every node whose clock counts for the lock has restarted its count",
+    ),
+    Row("lrm.lost.give_up", "lost.extending", KILL_DUE, "lost.killing"),
+    Row("lrm.lost.stopped", "lost.extending", STOPS_DONE, "lost.killing", why="the kill verifies that nothing is left"),
+    Row("lrm.lost.stop", "lost.extending", STOP_DUE, "lost.stopping", do=(CHOOSE_STOP,)),
+    Row("lrm.lost.spawn_stop", "lost.stopping", ALWAYS, "lost.extending", do=(SPAWN_WORKER,)),
+    Row("lrm.lost.ask_peers", "lost.extending", PEERS_KNOWN, "lost.round_done", do=(ASK_PEERS,)),
+    Row("lrm.lost.no_peers", "lost.extending", ALWAYS, "lost.round_done"),
+    Row("lrm.lost.extended", "lost.deadline_answered", ACCEPTED, "lost.working"),
+    Row("lrm.lost.not_extended", "lost.deadline_answered", ALWAYS, "lost.extending"),
+    Row("lrm.lost.upkeep", "lost.working", UPKEEP_READY, "lost.spawning", do=(CHOOSE_UPKEEP,)),
+    Row("lrm.lost.done", "lost.working", ALWAYS, "lost.extending"),
+    Row("lrm.lost.spawn", "lost.spawning", ALWAYS, "lost.working", do=(SPAWN_WORKER,)),
+    Row("lrm.lost.kill", "lost.killing", ALWAYS, "lost.kill_answered", do=(KILL_SERVICES,)),
+    Row(
+        "lrm.lost.reset_needed",
+        "lost.kill_answered",
+        RESET_NEEDED,
+        "lost.killing",
+        ends_round=True,
+        why="only a reset discards pending writes, and ends a service that is not contained",
+    ),
+    Row(
+        "lrm.lost.killed",
+        "lost.kill_answered",
+        NOTHING_LEFT,
+        "lost.releasing",
+        do=(CLOSE_WATCHDOG,),
+        why="a reset would end nothing more, so the machine stays up",
+    ),
+    Row(
+        "lrm.lost.not_killed",
+        "lost.kill_answered",
+        ALWAYS,
+        "lost.killing",
+        ends_round=True,
+        why="try again until the watchdog resets the node",
+    ),
+    Row(
+        "lrm.lost.release",
+        "lost.releasing",
+        ALWAYS,
+        "wait.round_done",
+        do=(RELEASE_LOCK,),
+        given=(LOCK_OWNED,),
+        why="the master need not wait until the lock expires",
+    ),
+)
+
+MODE_FACTS = (MODE_ACTIVE, MODE_IDLE, MODE_RESTART, MODE_SHUTDOWN, MODE_MAINTENANCE, MODE_DISARM)
+
+LRM = Table(
+    "lrm",
+    THEORY,
+    STATES,
+    (*RESUME_ROWS, *UNGUARDED_SHUTDOWN_ROWS, *WAIT_ROWS, *ACTIVE_ROWS, *MAINTENANCE_ROWS, *LOST_ROWS, *OUTAGE_ROWS),
+    assumptions=(
+        *(~(one & other) for i, one in enumerate(MODE_FACTS) for other in MODE_FACTS[i + 1 :]),
+        ~(POLICY_FREEZE & POLICY_MIGRATE),
+        ~(RELEASABLE & ACTIVE_SERVICES),
+        ~(RELEASABLE & ~NO_FREEZE_PENDING),
+        ~(QUORATE & RELEASE_PUBLISHED & MODE_ACTIVE),
+        ~(IDLE_TIMEOUT & (WORKER_RUNNING | FROZEN_SERVICES)),
+    ),
+)

@@ -1,0 +1,640 @@
+"""The service table: how the master changes the record of one service.
+
+See :data:`THEORY`, and docs/protocol.md for how the tables work together.
+"""
+
+from __future__ import annotations
+
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
+
+THEORY = """
+The master keeps one record per service. In each of its rounds, every record takes steps through this table until no
+record changes its state any more. All steps use the documents as they were just read; the result is written in one
+transaction by the row ``crm.master.write``.
+
+1. The record is a request to the LRM of its node, identified by its request id. Each change makes a new request id. The
+   LRM executes each request once and publishes the outcome under its id; outcomes under other ids are ignored.
+2. A change of state keeps only node, maintenance_node and what is known of failed starts; everything else is set by the
+   row itself. A command is pending for one round: either a row takes it, or it is refused.
+3. A service leaves a node in two ways only. Either its LRM reports that it no longer runs there (request_stop, migrate,
+   relocate), or the node was fenced (``fence``, then ``recovery``). The evidence of fencing is the node's lock, held
+   for fencing, which the store checks again in the transaction that writes ``recovery``. After a live move whose source
+   was fenced, the service can only run on its target, so it is assigned to the target.
+4. ``stopped`` means that the service does not run. The state is reached only when an LRM reports it, or from
+   ``recovery``. A service in ``error`` may still run, so it leaves that state through ``request_stop`` or ``fence``.
+5. ``freeze`` means that the service may run unguarded on its node, and that hacore leaves it alone. The freeze carries
+   the generation of the LRM's request that it acknowledges. Only an LRM in mode ``active``, which owns its lock and has
+   its watchdog armed, ends the freeze.
+6. ``new`` means that no LRM has guarded the service here so far, and that it may run: it was just configured, or has
+   just arrived by a live move. So it is neither touched nor recovered before the LRM of its node has answered its
+   request, because an LRM answers only while it owns its lock and has its watchdog armed. (The LRM's mode would not be
+   enough: it may have been published before a crash.) Nor is it frozen, because a frozen service is thawed on that
+   mode. A service that was just configured may also run on another node, left there or started by hand. So every node
+   checks that, and the service stays ``new`` until it is known to run on no node but its own.
+7. Neither lock nor watchdog shows whether a frozen service still runs. If its node does not return, there are two ways
+   to recover it. Before a reboot, the LRM stops its services and then answers the requests of their frozen records. A
+   service that was stopped in this way runs nowhere, and stays so until it is thawed. Any other frozen service waits
+   until the node is verified to be off, by its devices or by an operator.
+8. If a disabled service cannot be stopped, hacore tries again only after another state was requested in the meantime:
+   on a healthy node no service leaves ``error`` by itself.
+9. A start that fails is never given up. Each LRM makes several attempts, then the next node is tried. When every
+   available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle. After a failed
+   move the master pauses, because the service runs on and must be monitored meanwhile.
+10. Some services are registered with one node outside hacore, such as a guest with its configuration file. An LRM takes
+    a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
+    Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
+    it becomes ``new`` there, and if that node is lost, it waits as in 7.
+"""
+
+WANT_STARTED = Fact(
+    "WANT_STARTED",
+    FactSource.READ,
+    "The requested state is started, and neither a shutdown of the cluster nor a dependency stops the service.",
+)
+WANT_DISABLED = Fact(
+    "WANT_DISABLED", FactSource.READ, "The requested state is disabled, or a shutdown of the cluster stops the service."
+)
+SUCCEEDED = Fact("SUCCEEDED", FactSource.READ, "The LRM answered this request with success.")
+START_FAILED = Fact(
+    "START_FAILED",
+    FactSource.READ,
+    "The LRM answered this request: the service could not be started here, or does not belong here.",
+)
+WRONG_NODE = Fact(
+    "WRONG_NODE", FactSource.READ, "The LRM answered this request: the service does not belong on this node."
+)
+FOUND_DOWN = Fact(
+    "FOUND_DOWN", FactSource.READ, "The LRM answered this request: the service had been running, and was found down."
+)
+UNDETERMINED = Fact(
+    "UNDETERMINED",
+    FactSource.READ,
+    "The LRM answered this request: it could not be determined whether the service runs.",
+)
+RUNS_NOWHERE_ELSE = Fact(
+    "RUNS_NOWHERE_ELSE",
+    FactSource.READ,
+    "A live move has brought the service to its node, or all other nodes, except lost ones whose lock has ended, have "
+    "reported for this request that the service does not run there.",
+)
+CHANGE_HELD_BACK = Fact(
+    "CHANGE_HELD_BACK", FactSource.READ, "The service's configuration has a change that the master has not admitted."
+)
+FOUND_ELSEWHERE = Fact(
+    "FOUND_ELSEWHERE",
+    FactSource.READ,
+    "Another node has reported for this request that the service runs there, or that this cannot be determined.",
+)
+HELD_ELSEWHERE = Fact(
+    "HELD_ELSEWHERE",
+    FactSource.READ,
+    "The LRM answered this request: nothing of the service is left here, and a node that has not released it has it.",
+)
+FOLLOWED = Fact("FOLLOWED", FactSource.READ, "The record notes that the service was moved to its node without hacore.")
+STOP_FAILED = Fact(
+    "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
+)
+CLEANUP_FAILED = Fact(
+    "CLEANUP_FAILED",
+    FactSource.READ,
+    "The LRM's last problem with the service: it is broken, and could not be stopped.",
+)
+FENCE_IF_STUCK = Fact(
+    "FENCE_IF_STUCK", FactSource.READ, "The service is configured so that its node is fenced if a stop fails there."
+)
+ANSWERED = Fact("ANSWERED", FactSource.READ, "The LRM has answered this request, with any outcome.")
+START_RECORDED = Fact(
+    "START_RECORDED",
+    FactSource.READ,
+    "The record already shows the service as running, without failed starts or releases.",
+)
+NODE_ONLINE = Fact("NODE_ONLINE", FactSource.READ, "The service's node is online.")
+NODE_LOST = Fact(
+    "NODE_LOST",
+    FactSource.READ,
+    "The service's node was last seen online longer ago than the offline delay, or reports that it cannot run "
+    "services, or an operator requests its fencing.",
+)
+NODE_OVERDUE = Fact(
+    "NODE_OVERDUE",
+    FactSource.READ,
+    "The service's node was last seen online longer ago than a reboot may take, or reports that it cannot run "
+    "services; or it is lost, and its LRM has published mode shutdown.",
+)
+NODE_OFF = Fact(
+    "NODE_OFF",
+    FactSource.READ,
+    "The service's node was verified to be off after its lock was written last, by its devices or by an operator.",
+)
+IN_MAINTENANCE = Fact("IN_MAINTENANCE", FactSource.READ, "The service's node is in maintenance.")
+LRM_RESTARTING = Fact(
+    "LRM_RESTARTING",
+    FactSource.READ,
+    "The LRM of the service's node requests release for a restart: its mode is restart.",
+)
+LRM_ACTIVE = Fact(
+    "LRM_ACTIVE",
+    FactSource.READ,
+    "The LRM of the service's node is in mode active: it owns its lock, and its watchdog is armed.",
+)
+NEW_RELEASE_REQUESTED = Fact(
+    "NEW_RELEASE_REQUESTED",
+    FactSource.READ,
+    "The LRM of the service's node requests release (mode restart or disarm), with a generation other than the "
+    "record's.",
+)
+DISARMING = Fact("DISARMING", FactSource.READ, "A disarm request is being carried out.")
+REBALANCE = Fact("REBALANCE", FactSource.READ, "The setting rebalance_on_start is true.")
+BETTER_NODE_FOUND = Fact(
+    "BETTER_NODE_FOUND", FactSource.READ, "Placement now chooses another node than the service's own."
+)
+MOVE_PAUSED = Fact(
+    "MOVE_PAUSED", FactSource.READ, "The last move has failed, and the pause after it, which grows, has not ended."
+)
+LIVE_MIGRATABLE = Fact("LIVE_MIGRATABLE", FactSource.READ, "The service's type can move while it runs.")
+STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is stop.")
+MIGRATE_REQUESTED = Fact(
+    "MIGRATE_REQUESTED",
+    FactSource.READ,
+    "The pending command is migrate, to another online node that has room and that the rules allow.",
+)
+RELOCATE_REQUESTED = Fact(
+    "RELOCATE_REQUESTED",
+    FactSource.READ,
+    "The pending command is relocate, to another online node that has room and that the rules allow.",
+)
+CONFIGURED_ELSEWHERE = Fact(
+    "CONFIGURED_ELSEWHERE",
+    FactSource.READ,
+    "The resources document places the service on another node than the record does.",
+)
+MAY_RUN_AT_TARGET = Fact(
+    "MAY_RUN_AT_TARGET",
+    FactSource.READ,
+    "The record still names the target of a live move, so the service may already run there.",
+)
+NODE_FOUND = Fact("NODE_FOUND", FactSource.READ, "Placement finds a node for the service.")
+LACKS_ROOM = Fact(
+    "LACKS_ROOM",
+    FactSource.READ,
+    "The service should run and is known not to. Too little memory is free on its node, which is not lost, or on all "
+    "the nodes that could take it from a node in maintenance.",
+)
+BLOCKED_REPORTED = Fact(
+    "BLOCKED_REPORTED",
+    FactSource.READ,
+    "The record notes that an obstacle to the start was reported.",
+)
+STOP_TRIED = Fact(
+    "STOP_TRIED", FactSource.READ, "The record notes that the service was disabled, but could not be stopped."
+)
+
+SET_TARGET = Action("SET_TARGET", Scope.LOCAL, "The record's target becomes the node that placement chooses.")
+TAKE_COMMAND = Action(
+    "TAKE_COMMAND", Scope.LOCAL, "The record takes target and timeout from the pending command, which is then removed."
+)
+WANT_STOP = Action("WANT_STOP", Scope.LOCAL, "The requested state becomes stopped.")
+ASSIGN_TARGET_NODE = Action(
+    "ASSIGN_TARGET_NODE",
+    Scope.LOCAL,
+    "The target becomes the service's node, in the record and in the resources document.",
+)
+ASSIGN_HOLDER = Action(
+    "ASSIGN_HOLDER",
+    Scope.LOCAL,
+    "The holder becomes the service's node, and the record notes why. Earlier power-offs of that node no longer count.",
+)
+KEEP_TARGET = Action("KEEP_TARGET", Scope.LOCAL, "The record keeps its target.")
+ASSIGN_FOUND_NODE = Action(
+    "ASSIGN_FOUND_NODE",
+    Scope.LOCAL,
+    "The node that placement chooses becomes the service's node, in the record and in the resources document.",
+)
+ADOPT_CONFIGURED_NODE = Action(
+    "ADOPT_CONFIGURED_NODE", Scope.LOCAL, "The record's node becomes the one that the resources document names."
+)
+RECORD_RUNNING = Action(
+    "RECORD_RUNNING",
+    Scope.LOCAL,
+    "The record shows the service as running, and its failed starts and releases are cleared.",
+)
+RECORD_FAILURE = Action("RECORD_FAILURE", Scope.LOCAL, "The node is added to the record's failed nodes.")
+RECORD_FAILED_MOVE = Action(
+    "RECORD_FAILED_MOVE", Scope.LOCAL, "The record notes the target and the reason, and placement avoids that node."
+)
+RECORD_FAILED_CYCLE = Action(
+    "RECORD_FAILED_CYCLE",
+    Scope.LOCAL,
+    "The record counts a cycle in which every available node has failed, and its failed nodes are cleared.",
+)
+CLEAR_FAILURES = Action("CLEAR_FAILURES", Scope.LOCAL, "The record's failed nodes and cycles are cleared.")
+NEW_REQUEST_ID = Action(
+    "NEW_REQUEST_ID", Scope.LOCAL, "The record gets a new request id, and no longer shows the service as running."
+)
+ACKNOWLEDGE = Action("ACKNOWLEDGE", Scope.LOCAL, "The record takes over the generation that its LRM has published.")
+REPORT_BLOCKED = Action("REPORT_BLOCKED", Scope.LOCAL, "Report that no node was found for the service.")
+REPORT_FOUND_ELSEWHERE = Action(
+    "REPORT_FOUND_ELSEWHERE", Scope.LOCAL, "Report that the service runs, or may run, on another node."
+)
+RECORD_BLOCKED = Action("RECORD_BLOCKED", Scope.LOCAL, "The record notes that an obstacle to the start was reported.")
+RECORD_ARRIVAL = Action(
+    "RECORD_ARRIVAL", Scope.LOCAL, "The record notes that a live move has brought the service to its node."
+)
+RECORD_STOP_TRIED = Action(
+    "RECORD_STOP_TRIED", Scope.LOCAL, "The record notes that the service was disabled, but could not be stopped."
+)
+CLEAR_STOP_TRIED = Action(
+    "CLEAR_STOP_TRIED", Scope.LOCAL, "The record's note of the failed stop is removed, so the stop may be tried again."
+)
+RECORD_HOME_NODE = Action(
+    "RECORD_HOME_NODE", Scope.LOCAL, "The record holds the node in maintenance as the one to return to."
+)
+
+NODE_OFFLINE = ~NODE_ONLINE & ~IN_MAINTENANCE
+"""The node's heartbeat has stopped. The node counts as lost only after the offline delay."""
+
+LRM_GUARDS = LRM_ACTIVE & ~NODE_LOST
+"""The LRM's mode is active and its node is not lost; otherwise the thawed service would be fenced at once."""
+
+LRM_TOOK_OVER = SUCCEEDED & ~NODE_LOST & RUNS_NOWHERE_ELSE
+"""The LRMs' answers to a record in ``new``: from now on its own LRM guards the service, which runs on no other node."""
+
+STATES = (
+    State("new", "Just configured, or just arrived: it may run unguarded, so the LRM of its node must guard it first."),
+    State("request_start", "Does not run, and must be started: a node is chosen."),
+    State("request_start_balance", "Must be started, and moves to a better node first."),
+    State("started", "Must run on its node."),
+    State("request_stop", "Must be stopped on its node."),
+    State("stopped", "Does not run."),
+    State("migrate", "Moves to the target while it runs."),
+    State("relocate", "Is stopped, and moves to the target."),
+    State("freeze", "Left alone while its LRM restarts or the cluster is disarmed."),
+    State("fence", "Its node is lost: waits until that node is fenced."),
+    State("recovery", "It has ended on its node: waits for a new one."),
+    State("error", "Could not be stopped: left alone until an operator disables it or its node is fenced."),
+)
+
+
+def start_or_stop_rows(state: str, name: str, guard: Guard, *do: Action, why: str = "") -> tuple[Row, Row]:
+    """Two rows: to ``started`` if that is the requested state, otherwise to ``request_stop``."""
+    return (
+        Row(f"service.{state}.{name}", state, guard & WANT_STARTED, "started", do=do, why=why),
+        Row(f"service.{state}.{name}_stop", state, guard, "request_stop", do=do, why=why),
+    )
+
+
+def fence_if_stuck_row(state: str) -> Row:
+    """A row that has the node fenced, because the service could not be stopped there, or may run on."""
+    return Row(
+        f"service.{state}.fence",
+        state,
+        (STOP_FAILED | UNDETERMINED) & FENCE_IF_STUCK,
+        "fence",
+        why="the node's end is the end of the service",
+    )
+
+
+def follow_row(state: str) -> Row:
+    """A row that assigns the service to the node to which it was moved without hacore."""
+    return Row(
+        f"service.{state}.follow",
+        state,
+        HELD_ELSEWHERE,
+        "new",
+        do=(ASSIGN_HOLDER, RECORD_ARRIVAL),
+        why="it may run there, so that node's LRM must guard it",
+    )
+
+
+def move_rows(state: str, *success_rows: Row) -> tuple[Row, ...]:
+    """Rows of a service that is being moved: the LRM of the source node reports the outcome.
+
+    ``success_rows`` replace the rows for a move after which the service no longer runs on the source.
+    """
+    keep_target = (KEEP_TARGET,) if state == "migrate" else ()  # where it may run already
+    record_failure = () if state == "request_start_balance" else (RECORD_FAILED_MOVE,)  # that move is not repeated
+    return (
+        *(
+            success_rows
+            or start_or_stop_rows(
+                state,
+                "done",
+                SUCCEEDED,
+                ASSIGN_TARGET_NODE,
+                why="the source's LRM reports that it no longer runs there",
+            )
+        ),
+        Row(
+            f"service.{state}.wrong_node", state, WRONG_NODE, "error", do=keep_target, why="where it runs is not known"
+        ),
+        *((fence_if_stuck_row(state),) if state == "relocate" else ()),
+        *start_or_stop_rows(state, "failed", ANSWERED, *record_failure, why="it stays where it is"),
+        Row(f"service.{state}.lost", state, NODE_LOST, "fence", do=keep_target),
+        Row(f"service.{state}.wait", state, ALWAYS, state),
+    )
+
+
+def move_command_rows(state: str) -> tuple[Row, ...]:
+    """Rows that take a pending command to move the service."""
+    return (
+        Row(f"service.{state}.migrate", state, MIGRATE_REQUESTED & LIVE_MIGRATABLE, "migrate", do=(TAKE_COMMAND,)),
+        Row(f"service.{state}.relocate", state, MIGRATE_REQUESTED | RELOCATE_REQUESTED, "relocate", do=(TAKE_COMMAND,)),
+    )
+
+
+START_ROWS = (
+    Row(
+        "service.new.balance",
+        "new",
+        LRM_TOOK_OVER & WANT_STARTED & REBALANCE & BETTER_NODE_FOUND,
+        "request_start_balance",
+        do=(SET_TARGET,),
+        why="if it runs already, it stays",
+    ),
+    Row(
+        "service.new.start",
+        "new",
+        LRM_TOOK_OVER & WANT_STARTED & ~LACKS_ROOM,
+        "started",
+        why="from now on it is guarded; request_start would mean that it does not run",
+    ),
+    Row("service.new.stop", "new", LRM_TOOK_OVER, "request_stop"),
+    Row(
+        "service.new.found_elsewhere",
+        "new",
+        FOUND_ELSEWHERE & ~BLOCKED_REPORTED,
+        "new",
+        do=(REPORT_FOUND_ELSEWHERE, RECORD_BLOCKED),
+        why="a start would run it twice",
+    ),
+    Row(
+        "service.new.node_off",
+        "new",
+        FOLLOWED & NODE_LOST & NODE_OFF & ~DISARMING,
+        "recovery",
+        why="the node's lock is no evidence, because its LRM has never guarded the service",
+    ),
+    Row(
+        "service.new.wait",
+        "new",
+        ALWAYS,
+        "new",
+        why="if its node is lost, there is no way to determine whether it runs there",
+    ),
+    Row(
+        "service.request_start.no_room",
+        "request_start",
+        LACKS_ROOM & (DISARMING | (~BETTER_NODE_FOUND & ~STOP_REQUESTED)),
+        "request_start",
+        why="it waits until a node has room; it is not frozen, because a thaw would start it",
+    ),
+    Row("service.request_start.disarm", "request_start", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    Row(
+        "service.request_start.balance",
+        "request_start",
+        (REBALANCE | LACKS_ROOM) & BETTER_NODE_FOUND,
+        "request_start_balance",
+        do=(SET_TARGET,),
+    ),
+    Row("service.request_start.start", "request_start", ALWAYS, "started"),
+    Row("service.request_start_balance.disarm", "request_start_balance", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    follow_row("request_start_balance"),
+    *move_rows("request_start_balance"),
+)
+
+STARTED_ROWS = (
+    follow_row("started"),
+    Row("service.started.lost", "started", NODE_LOST, "fence"),
+    Row("service.started.disarm", "started", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    Row("service.started.node_offline", "started", NODE_OFFLINE, "started", why="it may come back in time"),
+    Row("service.started.stop", "started", ~WANT_STARTED, "request_stop"),
+    *move_command_rows("started"),
+    Row("service.started.command_stop", "started", STOP_REQUESTED, "request_stop", do=(TAKE_COMMAND, WANT_STOP)),
+    Row(
+        "service.started.freeze",
+        "started",
+        LRM_RESTARTING,
+        "freeze",
+        do=(ACKNOWLEDGE,),
+        why="the answer to the LRM's request for release",
+    ),
+    Row(
+        "service.started.start_elsewhere",
+        "started",
+        START_FAILED & BETTER_NODE_FOUND,
+        "relocate",
+        do=(RECORD_FAILURE, SET_TARGET),
+        why="it does not run, so it cannot move live",
+    ),
+    Row(
+        "service.started.retry",
+        "started",
+        START_FAILED,
+        "started",
+        do=(RECORD_FAILED_CYCLE, NEW_REQUEST_ID),
+        why="no other node is left, so all may be tried again, after a longer pause",
+    ),
+    Row(
+        "service.started.found_down",
+        "started",
+        FOUND_DOWN,
+        "started",
+        do=(NEW_REQUEST_ID,),
+        why="the LRM starts it again",
+    ),
+    Row(
+        "service.started.fence",
+        "started",
+        (STOP_FAILED | (UNDETERMINED & CLEANUP_FAILED)) & FENCE_IF_STUCK,
+        "fence",
+        why="it must be stopped before it can start again, and the node's end is the end of the service",
+    ),
+    Row(
+        "service.started.error",
+        "started",
+        ANSWERED & ~SUCCEEDED & ~UNDETERMINED,
+        "error",
+        why="if it cannot be monitored, it may run well: it keeps its state, and its LRM continues to check",
+    ),
+    Row("service.started.record_start", "started", SUCCEEDED & ~START_RECORDED, "started", do=(RECORD_RUNNING,)),
+    Row("service.started.pause_move", "started", MOVE_PAUSED, "started"),
+    Row(
+        "service.started.drain_live",
+        "started",
+        BETTER_NODE_FOUND & LIVE_MIGRATABLE & IN_MAINTENANCE,
+        "migrate",
+        do=(RECORD_HOME_NODE, SET_TARGET),
+    ),
+    Row(
+        "service.started.drain",
+        "started",
+        BETTER_NODE_FOUND & IN_MAINTENANCE,
+        "relocate",
+        do=(RECORD_HOME_NODE, SET_TARGET),
+    ),
+    Row("service.started.move_live", "started", BETTER_NODE_FOUND & LIVE_MIGRATABLE, "migrate", do=(SET_TARGET,)),
+    Row("service.started.move", "started", BETTER_NODE_FOUND, "relocate", do=(SET_TARGET,)),
+    Row("service.started.stay", "started", ALWAYS, "started"),
+)
+
+STOP_ROWS = (
+    follow_row("request_stop"),
+    Row("service.request_stop.done", "request_stop", SUCCEEDED, "stopped", why="its LRM reports that it does not run"),
+    fence_if_stuck_row("request_stop"),
+    Row(
+        "service.request_stop.stuck",
+        "request_stop",
+        ANSWERED & WANT_DISABLED,
+        "error",
+        do=(RECORD_STOP_TRIED,),
+        why="otherwise error and request_stop would alternate without end",
+    ),
+    Row("service.request_stop.failed", "request_stop", ANSWERED, "error"),
+    Row("service.request_stop.lost", "request_stop", NODE_LOST, "fence"),
+    Row("service.request_stop.freeze", "request_stop", DISARMING | LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
+    Row("service.request_stop.wait", "request_stop", ALWAYS, "request_stop"),
+    follow_row("stopped"),
+    Row(
+        "service.stopped.configured_elsewhere",
+        "stopped",
+        CONFIGURED_ELSEWHERE,
+        "stopped",
+        do=(ADOPT_CONFIGURED_NODE, NEW_REQUEST_ID),
+        why="it does not run, so its node can simply be changed",
+    ),
+    Row(
+        "service.stopped.disarm_lost",
+        "stopped",
+        DISARMING & (NODE_LOST | NODE_OFFLINE) & ~SERVICES_MAY_HAVE_MOVED,
+        "stopped",
+        why="a freeze would forget that it does not run, and no LRM would end that freeze",
+    ),
+    Row("service.stopped.disarm", "stopped", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    *move_command_rows("stopped"),
+    Row("service.stopped.disabled", "stopped", WANT_DISABLED, "stopped"),
+    Row("service.stopped.lost", "stopped", NODE_LOST & ~IN_MAINTENANCE & ~MAINTENANCE_REQUESTED, "fence"),
+    Row(
+        "service.stopped.start",
+        "stopped",
+        WANT_STARTED & ~CHANGE_HELD_BACK,
+        "request_start",
+        do=(CLEAR_FAILURES,),
+        why="an operator who requests a start does not wait for the pause after earlier failures",
+    ),
+    Row("service.stopped.freeze", "stopped", LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
+    Row("service.stopped.stay", "stopped", ALWAYS, "stopped"),
+)
+
+MOVE_ROWS = (
+    *move_rows(
+        "migrate",
+        Row(
+            "service.migrate.done",
+            "migrate",
+            SUCCEEDED,
+            "new",
+            do=(ASSIGN_TARGET_NODE, RECORD_ARRIVAL),
+            why="it runs on the target, and only the target's LRM can confirm that it guards the service",
+        ),
+    ),
+    follow_row("relocate"),
+    *move_rows("relocate"),
+)
+
+FREEZE_ROWS = (
+    Row(
+        "service.freeze.node_off",
+        "freeze",
+        NODE_LOST & NODE_OFF & ~DISARMING,
+        "recovery",
+        why="if it ran unguarded, it ended when its node was switched off",
+    ),
+    Row(
+        "service.freeze.not_returned",
+        "freeze",
+        NODE_OVERDUE & SUCCEEDED & ~DISARMING & ~CONFIGURED_ELSEWHERE,
+        "recovery",
+        why="its LRM has stopped it before the reboot, and only a thaw or a move by hand can start it again",
+    ),
+    Row(
+        "service.freeze.acknowledge",
+        "freeze",
+        NEW_RELEASE_REQUESTED,
+        "freeze",
+        do=(ACKNOWLEDGE, NEW_REQUEST_ID),
+        why="each request for release is answered by its own generation",
+    ),
+    *start_or_stop_rows(
+        "freeze", "thaw", LRM_GUARDS & ~DISARMING, why="its LRM owns its lock and has its watchdog armed again"
+    ),
+    Row("service.freeze.stay", "freeze", ALWAYS, "freeze"),
+)
+
+FENCE_ROWS = (
+    Row(
+        "service.fence.moved_live",
+        "fence",
+        FENCED & MAY_RUN_AT_TARGET,
+        "new",
+        do=(ASSIGN_TARGET_NODE, RECORD_ARRIVAL),
+        why="it no longer runs on its source; if it runs at all, it runs on its target",
+    ),
+    Row("service.fence.fenced", "fence", FENCED, "recovery", why="whatever ran on that node has ended"),
+    Row("service.fence.wait", "fence", ALWAYS, "fence"),
+    Row("service.recovery.start", "recovery", NODE_FOUND & WANT_STARTED, "started", do=(ASSIGN_FOUND_NODE,)),
+    Row("service.recovery.stop", "recovery", NODE_FOUND, "request_stop", do=(ASSIGN_FOUND_NODE,)),
+    Row("service.recovery.disabled", "recovery", WANT_DISABLED, "stopped"),
+    Row("service.recovery.blocked", "recovery", ~BLOCKED_REPORTED, "recovery", do=(REPORT_BLOCKED, RECORD_BLOCKED)),
+    Row(
+        "service.recovery.wait",
+        "recovery",
+        ALWAYS,
+        "recovery",
+        why="no node is available now: placement tries again next round",
+    ),
+)
+
+ERROR_ROWS = (
+    Row(
+        "service.error.lost",
+        "error",
+        NODE_LOST,
+        "fence",
+        do=(KEEP_TARGET,),
+        why="whatever still runs there ends with its node",
+    ),
+    Row(
+        "service.error.disabled",
+        "error",
+        WANT_DISABLED & ~STOP_TRIED,
+        "request_stop",
+        do=(CLEAR_FAILURES,),
+        why="it may run: its LRM must confirm that it does not",
+    ),
+    Row("service.error.changed", "error", STOP_TRIED & ~WANT_DISABLED, "error", do=(CLEAR_STOP_TRIED,)),
+    Row("service.error.stay", "error", ALWAYS, "error"),
+)
+
+SERVICE = Table(
+    "service",
+    THEORY,
+    STATES,
+    (*START_ROWS, *STARTED_ROWS, *STOP_ROWS, *MOVE_ROWS, *FREEZE_ROWS, *FENCE_ROWS, *ERROR_ROWS),
+    assumptions=(
+        ~(WANT_STARTED & WANT_DISABLED),
+        ~(SUCCEEDED & (START_FAILED | FOUND_DOWN)),
+        ~(START_FAILED & FOUND_DOWN),
+        ~(STOP_FAILED & (SUCCEEDED | START_FAILED | FOUND_DOWN)),
+        ~(WRONG_NODE & ~START_FAILED),
+        ~(RUNS_NOWHERE_ELSE & FOUND_ELSEWHERE),
+        ~(UNDETERMINED & (SUCCEEDED | START_FAILED | FOUND_DOWN | STOP_FAILED)),
+        ~((SUCCEEDED | START_FAILED | FOUND_DOWN | STOP_FAILED | UNDETERMINED) & ~ANSWERED),
+        ~(STOP_REQUESTED & (MIGRATE_REQUESTED | RELOCATE_REQUESTED)),
+        ~(MIGRATE_REQUESTED & RELOCATE_REQUESTED),
+        ~(NODE_LOST & NODE_ONLINE),
+        ~(NODE_OVERDUE & ~NODE_LOST),
+        ~(NODE_ONLINE & IN_MAINTENANCE),
+        ~(LRM_ACTIVE & (LRM_RESTARTING | NEW_RELEASE_REQUESTED)),
+    ),
+)

@@ -1,0 +1,144 @@
+"""The takeover table: when one machine of a pair continues the store alone, and how the other one returns.
+
+See :data:`THEORY`, and docs/protocol.md for how the tables work together.
+"""
+
+from __future__ import annotations
+
+from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+
+THEORY = """
+A *pair* is a cluster of two machines, each with a member of etcd and a device that switches the other one off. The
+store needs both members. In a *takeover*, one machine forces its member to continue alone. For all other tables that
+is only an outage of the store, because there is always one store, and it loses nothing that it has confirmed.
+
+1. Only a *current* member is forced: one that has confirmed a call since its machine booted. A member falls behind
+   only by the peer's takeover, which switches its machine off. So a machine that boots alone never takes over.
+2. The member is held down **before** the peer is switched off. Otherwise the peer could boot, become current again,
+   and later take over with old data.
+3. If both machines try at once, at most one decides: each decides only after the other was off, and is then no longer
+   current. Both may lose their power. The different delays only make that unlikely.
+4. The decision is recorded on disk, and from then on each start forces the member, out of reach of peer and daemons.
+   A member that was forced halfway must never meet its old peer.
+5. The master gets the confirmation that the peer is off before any daemon reaches the store. So the peer has started
+   nothing, even if it has booted since.
+6. A forced member drops its newest writes, even confirmed ones, but none that a later confirmed write has followed. So
+   in a pair, the store's driver answers a call only after such a *barrier*.
+7. A member that the store has excluded returns empty. It is current again once it votes.
+8. An operator's confirmation replaces the device: `hacore recover` holds the member and records the decision.
+
+The LRMs of a pair list only themselves in their locks. So services keep running during a takeover and without one, and
+a lost node's services are recovered only when it is verified to be off, or has returned.
+"""
+
+DECISION_RECORDED = Fact("DECISION_RECORDED", FactSource.DEVICE, "This machine's disk has the decision to take over.")
+MEMBER_HELD = Fact("MEMBER_HELD", FactSource.DEVICE, "This machine's etcd member is held down. A boot ends that.")
+MEMBER_CONFIRMS = Fact(
+    "MEMBER_CONFIRMS", FactSource.DEVICE, "This machine's etcd member has just confirmed a call, and its barrier."
+)
+MEMBER_EXCLUDED = Fact(
+    "MEMBER_EXCLUDED",
+    FactSource.DEVICE,
+    "The peer's etcd member has just confirmed a call, and has then listed itself as the only one that votes.",
+)
+MEMBER_CURRENT = Fact(
+    "MEMBER_CURRENT", FactSource.DEVICE, "This machine's etcd member is noted as current. A boot ends that."
+)
+MEMBER_RUNS = Fact("MEMBER_RUNS", FactSource.DEVICE, "This machine's etcd member answers, with or without a quorum.")
+TAKEOVER_ARMED = Fact(
+    "TAKEOVER_ARMED", FactSource.DEVICE, "In the last documents that were read, the cluster was not disarmed."
+)
+PEER_SILENT = Fact("PEER_SILENT", FactSource.DEVICE, "Neither the store nor the peer's CRM has answered for offline_s.")
+PEER_OVERDUE = Fact(
+    "PEER_OVERDUE",
+    FactSource.DEVICE,
+    "That silence has lasted for outage_s, or for reboot_s if the peer has shut down in order, plus this machine's "
+    "delay. The delay is longer for the second name, and for a machine whose network link is down.",
+)
+DEVICE_ANSWERS = Fact("DEVICE_ANSWERS", FactSource.DEVICE, "A fence device of the peer has just reported its power.")
+DEVICE_REPORTS_OFF = Fact("DEVICE_REPORTS_OFF", FactSource.DEVICE, "All devices that have answered report off.")
+STEP_DONE = Fact("STEP_DONE", FactSource.LOCAL, "The last action has succeeded. After a failure, it may be half done.")
+
+NOTE_CURRENT = Action("NOTE_CURRENT", Scope.DEVICE, "Note until the next boot that the member is current.")
+HOLD_MEMBER = Action("HOLD_MEMBER", Scope.DEVICE, "Stop the member, and prevent its start.")
+RELEASE_MEMBER = Action("RELEASE_MEMBER", Scope.DEVICE, "Start the member that was held down.")
+SWITCH_PEER_OFF = Action("SWITCH_PEER_OFF", Scope.DEVICE, "Switch the peer off, and verify that it is off.")
+RECORD_DECISION = Action("RECORD_DECISION", Scope.DEVICE, "Record on disk that each start of the member forces it.")
+FORCE_MEMBER = Action("FORCE_MEMBER", Scope.DEVICE, "Start the member as the only one, out of reach of others.")
+CONFIRM_OTHERS_OFF = Action(
+    "CONFIRM_OTHERS_OFF", Scope.DEVICE, "Write to the forced member that the other nodes are confirmed to be off."
+)
+CLEAR_DECISION = Action("CLEAR_DECISION", Scope.DEVICE, "Remove the decision from the disk.")
+REJOIN_STORE = Action(
+    "REJOIN_STORE",
+    Scope.DEVICE,
+    "Unless the member is a learner already, put its data aside and add it as one. Then let it vote.",
+)
+
+
+def _step_rows(state: str, action: Action, target: str) -> tuple[Row, ...]:
+    """Rows that go on to the next action only if the last one has succeeded."""
+    return (
+        Row(f"takeover.{state}.continue", state, STEP_DONE, target, do=(action,)),
+        Row(f"takeover.{state}.failed", state, ALWAYS, "watching", ends_round=True),
+    )
+
+
+TAKEOVER = Table(
+    "takeover",
+    THEORY,
+    (
+        State("watching", "The member and the peer are examined. Each process run begins here."),
+        State("suspecting", "The peer is silent, so its devices are queried."),
+        State("held", "The member was stopped."),
+        State("switched", "The peer's devices have answered."),
+        State("forced", "The member was started alone."),
+        State("confirmed", "The confirmation was written."),
+        State("closing", "The forced member was stopped."),
+    ),
+    (
+        Row("takeover.watching.force", "watching", DECISION_RECORDED, "forced", do=(FORCE_MEMBER,)),
+        Row(
+            "takeover.watching.release",
+            "watching",
+            MEMBER_HELD,
+            "watching",
+            do=(RELEASE_MEMBER,),
+            ends_round=True,
+            why="a takeover is complete, or was given up",
+        ),
+        Row("takeover.watching.current", "watching", MEMBER_CONFIRMS, "watching", do=(NOTE_CURRENT,), ends_round=True),
+        Row(
+            "takeover.watching.rejoin",
+            "watching",
+            MEMBER_EXCLUDED & ~MEMBER_CURRENT,
+            "watching",
+            do=(REJOIN_STORE,),
+            ends_round=True,
+        ),
+        Row(
+            "takeover.watching.maybe_old",
+            "watching",
+            ~MEMBER_CURRENT,
+            "watching",
+            ends_round=True,
+            why="the peer may have continued without this machine",
+        ),
+        Row("takeover.watching.suspect", "watching", PEER_SILENT & MEMBER_RUNS & TAKEOVER_ARMED, "suspecting"),
+        Row("takeover.watching.wait", "watching", ALWAYS, "watching", ends_round=True),
+        Row(
+            "takeover.suspecting.hold",
+            "suspecting",
+            DEVICE_ANSWERS & (DEVICE_REPORTS_OFF | PEER_OVERDUE),
+            "held",
+            do=(HOLD_MEMBER,),
+            why="a peer that is off need not be waited for",
+        ),
+        Row("takeover.suspecting.wait", "suspecting", ALWAYS, "watching", ends_round=True),
+        *_step_rows("held", SWITCH_PEER_OFF, "switched"),
+        *_step_rows("switched", RECORD_DECISION, "watching"),
+        *_step_rows("forced", CONFIRM_OTHERS_OFF, "confirmed"),
+        *_step_rows("confirmed", HOLD_MEMBER, "closing"),
+        *_step_rows("closing", CLEAR_DECISION, "watching"),
+    ),
+)

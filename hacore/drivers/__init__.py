@@ -1,1 +1,0 @@
-"""Drivers: the stores, service types, fence devices and watchdogs that answer the daemons' requests."""

@@ -1,0 +1,205 @@
+"""A machine's configuration, ``DIR/hacore.toml``. Without that file DIR is a local cluster on SQLite.
+
+    node = "alpha"              # this machine's name in the cluster
+    state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
+    notify = "hacore -C /etc/hacore notify"   # a command that receives events as JSON lines: docs/deploy.md
+    accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
+
+    [store]                     # where the cluster's documents are
+    engine = "sqlite"           # one file, DIR/store.db: for a cluster on one machine
+
+A cluster of several machines has its documents in etcd (docs/etcd.md); file names are relative to DIR:
+
+    [store]
+    engine = "etcd"
+    endpoints = ["https://10.0.0.1:2379", "https://10.0.0.2:2379", "https://10.0.0.3:2379"]
+    ca = "ca.pem"               # the authority that signed the members' certificates; only with https
+    cert = "client.pem"         # this machine's certificate and key, if etcd requires client certificates
+    key = "client.key"
+    user = "hacore"             # if etcd requires authentication
+    password_file = "password"
+    prefix = "/hacore/"         # all keys of this cluster begin with it (default: "/hacore/")
+
+A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (docs/proxmox.md):
+
+    [store]
+    engine = "pmxcfs"
+    path = "/etc/pve/priv/hacore"   # the default
+
+    [watchdog]                  # the hardware that resets this machine; without it: emulated by `hacore local up`
+    device = "auto"             # or "/dev/watchdog0": see hacore watchdog status
+
+Settings that must be the same on all nodes are not in this file, but in the cluster's documents (``hacore settings``).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import tomllib
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Annotated, Literal, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.core.errors import InvalidInputError
+from hacore.linux.file_access import find_exposed, is_shared
+from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend, SqliteBackend, StoreBackend
+from hacore.node.stores import Store
+from hacore.node.watchdogs import HardwareWatchdog, watchdog_info
+from hacore.node.watchdogs.emulated import EmulatedWatchdogClient
+from hacore.node.watchdogs.watchdog_device import choose_default, open_trusted
+from hacore.plugins import PluginError
+
+Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
+
+CONFIG_NAME = "hacore.toml"
+SYSTEM_DIRECTORY = Path("/etc/hacore")
+"""The directory that the systemd units use."""
+
+
+class ConfigError(InvalidInputError):
+    """An error in the file. The message is one line."""
+
+
+class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The machine's hardware watchdog: ``auto``, the path of a device, or nothing for the emulated one of a local
+    cluster."""
+
+    device: str = ""
+    """`auto`, or the device's path, such as `/dev/watchdog0`; empty: the emulated watchdog of a local cluster."""
+
+    def __post_init__(self) -> None:
+        if self.device not in {"", "auto"} and not self.device.startswith("/"):
+            raise ValueError(f'the watchdog\'s device must be "auto" or an absolute path, not "{self.device}"')
+
+    def open(self, home: Path, timeout_s: float) -> HardwareWatchdog:
+        """Open and arm the watchdog of the node that keeps its state in ``home``. Raises OSError with
+        the fix."""
+        if not self.device:
+            return EmulatedWatchdogClient.open(home / "watchdog.sock", timeout_s)
+        return open_trusted(self.find_path(), timeout_s)
+
+    def find_path(self) -> Path:
+        """Return the device's path. Raises OSError if there is no watchdog."""
+        if self.device != "auto":
+            return Path(self.device)
+        if watchdog := choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)):
+            return watchdog.path
+        module = watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT)[0]
+        advice = f"this machine has no watchdog device; run modprobe {module}"
+        raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
+
+
+class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Where the other nodes reach this one while the store is unavailable."""
+
+    port: Annotated[int, msgspec.Meta(gt=0, lt=65535)] = 9651
+    """The CRM's UDP port; the LRM sends from the next one. Firewalls must allow both between all nodes."""
+    addresses: tuple[str, ...] = ()
+    """This machine's IP addresses, up to 16; empty: those of all its interfaces."""
+
+    def __post_init__(self) -> None:
+        for address in self.addresses:
+            ip_address(address)
+
+
+class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The file's content."""
+
+    node: str = ""
+    """This machine's name in the cluster."""
+    state: str = ""
+    """The directory for sockets, locks and traces of the daemons; empty: `nodes/NODE`."""
+    notify: str = ""
+    """A shell command that gets events as lines of JSON on its standard input, such as `hacore -C DIR notify`."""
+    accepted_risks: tuple[Risk, ...] = ()
+    """Risks that `hacore doctor` does not report as failures: `plain-http`, `no-authentication`, `readable-files`."""
+    store: StoreBackend = msgspec.field(default_factory=SqliteBackend)
+    watchdog: WatchdogDevice = msgspec.field(default_factory=WatchdogDevice)
+    peers: PeerSettings = msgspec.field(default_factory=PeerSettings)
+
+    @property
+    def is_pair(self) -> bool:
+        """Whether the cluster has only two machines, of which either may take over."""
+        return isinstance(self.store, EtcdBackend) and self.store.pair
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes that use this configuration are on this machine, and so are their peers."""
+        return isinstance(self.store, SqliteBackend) or not (self.node or self.watchdog.device)
+
+
+def has_authority(directory: Path) -> bool:
+    """Whether the cluster's directory has the certificate authority. This check does not need the extra ``tls``."""
+    return (directory / "authority" / "authority.pem").exists()
+
+
+def load_config(directory: Path) -> Config:
+    """Load the configuration of ``directory``. Raises ConfigError."""
+    return parse_config(_read_file(directory), directory / CONFIG_NAME)
+
+
+def load_watchdog(directory: Path) -> WatchdogDevice:
+    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError."""
+    return _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].watchdog
+
+
+def _read_file(directory: Path) -> bytes:
+    if os.geteuid() == 0 and (exposure := find_exposure(directory)):
+        raise ConfigError("; ".join(exposure))
+    try:
+        return (directory / CONFIG_NAME).read_bytes()
+    except (FileNotFoundError, NotADirectoryError):
+        return b""
+
+
+def find_exposure(directory: Path) -> tuple[str, str] | None:
+    """Return how other users could change the commands that hacore runs, and how to prevent that; None if they cannot.
+
+    The configuration names commands, and so do the documents of a local cluster.
+    """
+    for path in (directory, directory / CONFIG_NAME, directory / "store.db"):
+        if exposed := find_exposed(path):
+            fix = f"use a directory that only root can change: `hacore -C /root/{directory.name}`"
+            if exposed in {path.absolute(), path.resolve()} and not is_shared(exposed):
+                fix = f"check its content, then run `chown root {exposed} && chmod go-w {exposed}`"
+            return f"other users can change {exposed}, and so the commands that hacore runs", fix
+    return None
+
+
+def parse_config(text: bytes | str, path: Path) -> Config:
+    """Parse ``text``, the current or future content of the file ``path``. Raises ConfigError."""
+    config, store = _parse_without_store(text, path)
+    if store is None:
+        return config
+    if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
+        raise ConfigError(f'{path}: [store] needs an engine, such as engine = "etcd"')
+    try:
+        return replace(config, store=msgspec.convert(store, STORE_ENGINES.load(engine)))
+    except (msgspec.ValidationError, PluginError) as problem:
+        raise ConfigError(f"{path}: [store]: {problem}") from None
+
+
+def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]:
+    """Return the configuration with the default store, and the unchecked section ``[store]``."""
+    try:  # not with msgspec.toml, which imports the parser on first use: a spare multiplexer must have it before
+        content = tomllib.loads(text if isinstance(text, str) else text.decode())
+        store = content.pop("store", None)
+        return msgspec.convert(content, Config), store
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError, msgspec.ValidationError) as problem:
+        raise ConfigError(f"{path}: {problem}") from None
+
+
+def open_store(directory: Path, timeout_s: float) -> Store:
+    """Open the store of the cluster in ``directory``; each call waits ``timeout_s`` at most. Raises StoreError,
+    ConfigError."""
+    return load_config(directory).store.open(directory, timeout_s)
+
+
+def state_path(directory: Path, node: str) -> Path:
+    """Return the directory where the daemons of ``node`` keep sockets, locks and traces."""
+    state = _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].state
+    return Path(state) if state else directory / "nodes" / node

@@ -1,0 +1,124 @@
+"""The first, commented ``hacore.toml`` of a machine."""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from hacore.core.documents.schema import check_node
+from hacore.core.errors import RefusedError
+from hacore.linux.file_access import replace_file
+from hacore.node.config.machine import CONFIG_NAME, parse_config
+
+TEMPLATE = """\
+# Configuration of this machine. Settings that all nodes share are in the store: see `hacore settings`.
+
+node = {node}   # this machine's name in the cluster
+state = {state}   # sockets, locks and traces of its daemons, for root only
+{notify}   # mail and webhooks, or another command for events: docs/deploy.md
+# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/deploy.md
+
+[store]                     # the same on all nodes
+engine = {engine}
+{store}
+[watchdog]                  # resets this machine if hacore fails: docs/watchdog.md
+device = {watchdog}             # "auto", or a path such as "/dev/watchdog0": see `hacore watchdog status`
+"""
+
+WITNESS_TEMPLATE = """\
+# This machine is a witness: it runs a member of etcd, but no node. These settings serve the command `hacore`.
+
+[store]
+engine = "etcd"
+{store}"""
+
+ETCD_TEMPLATE = """\
+endpoints = {endpoints}   # this machine's own member first
+{secure}
+# prefix = "/hacore/"                       # all keys of this cluster begin with it
+"""
+
+PAIR_SETTING = "pair = true                                 # two machines; never change this\n"
+
+SECURE_SETTINGS = """\
+ca = "ca.pem"                               # these files are in this directory
+cert = "client.pem"
+key = "client.key"
+user = "hacore"                             # the user in etcd
+password_file = "password"
+metrics_user = "hacore-metrics"             # may only read
+metrics_password_file = "metrics-password"\
+"""
+
+
+def format_config(
+    directory: Path,
+    *,
+    node: str | None,
+    endpoints: Sequence[str],
+    engine: str = "etcd",
+    watchdog: str = "auto",
+    state: str = "/var/lib/hacore",
+    notify: str = "",
+    is_pair: bool = False,
+) -> str:
+    """Return the text of the file for ``directory``. Raises InvalidInputError.
+
+    ``node`` defaults to the host name. ``endpoints`` and ``is_pair`` apply to the engine etcd only.
+    """
+    node = check_node(node or find_host_name())
+    store = _store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"])
+    example = f'# notify = "hacore -C {directory.absolute()} notify"'
+    text = TEMPLATE.format(
+        notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
+        node=json.dumps(node),
+        state=json.dumps(state),
+        engine=json.dumps(engine),
+        store=store + PAIR_SETTING if is_pair else store,
+        watchdog=json.dumps(watchdog),
+    )
+    parse_config(text, directory / CONFIG_NAME)
+    return text
+
+
+def format_witness_config(endpoints: Sequence[str]) -> str:
+    """Return the text of the file for a machine that runs only a member of etcd."""
+    return WITNESS_TEMPLATE.format(store=_store_settings("etcd", sorted(endpoints, key=_is_remote)))
+
+
+def find_host_name() -> str:
+    """Return this machine's name, without its domain."""
+    return socket.gethostname().partition(".")[0]
+
+
+def write_config(directory: Path, text: str) -> Path:
+    """Create the file, and return its path. Raises RefusedError if it exists."""
+    path = directory / CONFIG_NAME
+    if path.exists():
+        raise RefusedError(f"{path} already exists and was not changed")
+    directory.mkdir(parents=True, exist_ok=True)
+    replace_file(path, text.encode(), 0o644)
+    return path
+
+
+def _is_remote(url: str) -> bool:
+    """Whether the address in ``url`` is not one of this machine, so that no socket can be bound to it."""
+    try:
+        with socket.create_server((urlsplit(url).hostname or "", 0)):
+            return False
+    except OSError:
+        return True
+
+
+def _store_settings(engine: str, endpoints: list[str]) -> str:
+    if engine == "etcd":
+        secure = SECURE_SETTINGS
+        if not any(url.startswith("https://") for url in endpoints):
+            secure = "\n".join(f"# {line}" for line in secure.splitlines())
+        return ETCD_TEMPLATE.format(endpoints=json.dumps(endpoints), secure=secure)
+    if engine == "pmxcfs":
+        return '# path = "/etc/pve/priv/hacore"    # in Proxmox\'s cluster file system\n'
+    return ""

@@ -1,0 +1,487 @@
+"""Power fencing with fence agents: switch a node off, then verify that it is off.
+
+An agent is a program that reads ``name=value`` lines from its standard input, one of them the action (its manual page,
+and ``fence_NAME -o metadata``, list the others). It exits with 0 if the action has succeeded. The action ``status``
+exits with 0 if the power is on and with 2 if it is off, and prints ``Status: OFF`` then. Both are required here,
+because programs also exit with 2 when they did not understand their arguments.
+
+An agent must cut the power of the whole node with ``off``, and read that power with ``status``. Only then does "off"
+prove that nothing runs on the node any more. The agent's metadata shows whether it offers these actions;
+:data:`REFUSED_AGENTS` lists agents that offer them, but report something else than the node's power. Agent and
+parameters are checked before every use of a device, because the settings may be old, or written by hand.
+
+A node's devices are arranged in *levels*. The devices of a level are used together, as for a node with two power
+supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
+device of one level reports off; each level gets an equal share of the remaining time.
+
+:mod:`hacore.core.evidence.reset` decides whether the answers show that the node is off.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, NamedTuple, TypeAlias, TypeVar
+from xml.etree import ElementTree
+from xml.etree.ElementTree import ParseError
+
+from hacore.core.errors import HacoreError
+from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import SecretFileError, read_secret
+
+MISSING_ACTIONS = {
+    "off": "cannot switch a node off",
+    "status": "cannot report whether a node is off",
+    "reboot": "blocks the storage, network or scheduler of a node, but leaves the node running",
+}
+"""Why an agent without an action is refused. In ClusterLabs' fence-agents exactly the agents that do not switch power
+(``fabric_fencing`` in lib/fencing.py.py) have no ``reboot``."""
+
+
+class RefusedAgent(NamedTuple):
+    """Why an agent is refused although its metadata would qualify, and where this can be read."""
+
+    reason: str
+    source: str
+
+
+_AGENTS = "https://github.com/ClusterLabs/fence-agents/blob/v4.12.1/agents"
+REFUSED_AGENTS = {
+    "fence_ack_manual": RefusedAgent(
+        "only records an operator's confirmation, as `hacore fencing confirm` does",
+        f"{_AGENTS}/ack_manual/fence_ack_manual.in",
+    ),
+    "fence_crosslink": RefusedAgent(
+        "reports a node off that does not answer a ping; it may have lost only its network",
+        f"{_AGENTS}/crosslink/fence_crosslink.py",
+    ),
+    "fence_dummy": RefusedAgent("switches nothing: it writes to a file, for tests", f"{_AGENTS}/dummy/fence_dummy.py"),
+    "fence_evacuate": RefusedAgent(
+        "reports the state of OpenStack's compute service, not the power", f"{_AGENTS}/evacuate/fence_evacuate.py"
+    ),
+    "fence_ibmz": RefusedAgent(
+        "reports a partition off when the HMC has lost contact with the machine",
+        "https://www.ibm.com/docs/en/systems-hardware/zsystems/Z16M-A01?topic=object-data-model",
+    ),
+    "fence_legacy": RefusedAgent(
+        "reports the state of the fencing device, not the power of the node",
+        "https://github.com/ClusterLabs/pacemaker/blob/Pacemaker-2.1.5/daemons/fenced/fence_legacy.in",
+    ),
+    "fence_lpar": RefusedAgent(
+        "reports a partition off that runs in the state Error or Migrating", f"{_AGENTS}/lpar/fence_lpar.py"
+    ),
+    "fence_sbd": RefusedAgent(
+        "reports a node off once it has written a message to the disk, even if no sbd on the node reads it",
+        f"{_AGENTS}/sbd/fence_sbd.py",
+    ),
+    "fence_skalar": RefusedAgent(
+        "reports a virtual machine off when its host is offline", f"{_AGENTS}/skalar/fence_skalar.py"
+    ),
+}
+"""Agents whose "off" does not mean that the node has no power, although they offer all actions."""
+
+BMC_AGENTS = frozenset(
+    f"fence_{name}" for name in ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilan", "ipmilanplus", "redfish")
+)
+"""Agents that report off only if the machine's own controller has answered so, and never after an error.
+
+Source: ``get_power_status`` in fence_redfish and fence_ipmilan 4.12.1; the others are copies of fence_ipmilan. Many
+other agents, such as fence_virsh and fence_apc_snmp, report off for answers that they do not understand."""
+
+REFUSED_PARAMETERS = {
+    "missing_as_off": "a machine that the device cannot find would count as off",
+    "network_fencing": "the node would lose its network, but keep running",
+    "port_as_ip": "it replaces the address in 'ip'; set 'ip' only",
+    **dict.fromkeys(("help", "usage", "version"), "the agent would print a text instead of switching"),
+}
+"""Parameters that change what "off" means or which machine it refers to, each with the consequence."""
+
+CHECKED_BY_AGENT = frozenset({"action", "ip", "plug", "username"})
+"""Required parameters whose need depends on others; the agent's action ``validate-all`` knows when."""
+MAY_BE_EMPTY = frozenset({"password"})
+TRUE_VALUES, FALSE_VALUES = frozenset({"1", "yes", "on", "true"}), frozenset({"0", "no", "off", "false"})
+
+
+@dataclass(frozen=True, slots=True)
+class AgentParameter:
+    """A parameter as the agent describes it. ``name`` is its current name if it was looked up by a deprecated one."""
+
+    name: str
+    type: str
+    default: str
+    choices: tuple[str, ...]
+    is_required: bool
+
+    def explain_bad_value(self, value: str) -> str:
+        """Return what the value must be, or an empty string if it is valid."""
+        if not value and self.name not in MAY_BE_EMPTY:
+            return "has no value"
+        if self.type == "boolean" and value.lower() not in TRUE_VALUES | FALSE_VALUES:
+            return "must be 1 or 0"
+        if self.type in {"integer", "second"} and not value.removeprefix("-").isdecimal():
+            return "must be a whole number"
+        if self.type == "select" and value.upper() not in {choice.upper() for choice in self.choices}:
+            return f"must be one of: {', '.join(self.choices)}"
+        return ""
+
+
+@dataclass(frozen=True, slots=True)
+class AgentMetadata:
+    """What a fence agent offers: its actions, and its parameters by current and by deprecated name."""
+
+    actions: frozenset[str]
+    parameters: Mapping[str, AgentParameter]
+
+
+def parse_metadata(text: str) -> AgentMetadata:
+    """Parse the output of an agent's action ``metadata``. Raises :class:`xml.etree.ElementTree.ParseError`."""
+    root = ElementTree.fromstring(text)  # noqa: S314 - printed by a program that root runs
+    described = {element.get("name", ""): element for element in root.iterfind("parameters/parameter")}
+    current_names = {element.get("obsoletes", ""): name for name, element in described.items()}
+    return AgentMetadata(
+        frozenset(element.get("name", "") for element in root.iterfind("actions/action")),
+        {name: _parse_parameter(current_names.get(name, name), element) for name, element in described.items()},
+    )
+
+
+def _parse_parameter(name: str, element: ElementTree.Element) -> AgentParameter:
+    content = element.find("content")
+    if content is None:
+        return AgentParameter(name, "string", "", (), is_required=False)
+    return AgentParameter(
+        name,
+        content.get("type", "string"),
+        content.get("default", ""),
+        tuple(option.get("value", "") for option in content.iterfind("option")),
+        element.get("required") == "1",
+    )
+
+
+def find_parameter_errors(metadata: AgentMetadata, values: Mapping[str, str | None]) -> Iterator[str]:
+    """Yield what is wrong with a device's parameters. The value None stands for a secret that is not known here.
+
+    Agents ignore parameters that they do not know and use the default instead, which may be another machine's address.
+    """
+    given = dict[str, str]()
+    for name, value in values.items():
+        parameter = metadata.parameters.get(name)
+        if parameter is None:
+            yield f"there is no parameter '{name}'{_suggest_name(metadata, name)}"
+            continue
+        if parameter.name in given:
+            yield f"'{given[parameter.name]}' and '{name}' are the same parameter"
+        given[parameter.name] = name
+        if parameter.name in REFUSED_PARAMETERS:
+            yield f"'{name}' cannot be used: {REFUSED_PARAMETERS[parameter.name]}"
+        elif value is not None and (problem := parameter.explain_bad_value(value)):
+            yield f"'{name}' {problem}"
+        elif parameter.name == "plug" and "port_as_ip" in metadata.parameters and (value or "").isdecimal():
+            yield f"'{name}' is not the network port of the device; that is 'ipport'"
+    required = (known.name for known in metadata.parameters.values() if known.is_required and not known.default)
+    for name in dict.fromkeys(required):
+        if name not in given.keys() | CHECKED_BY_AGENT:
+            yield f"'{name}' is missing"
+
+
+def _suggest_name(metadata: AgentMetadata, name: str) -> str:
+    current = {parameter.name for parameter in metadata.parameters.values()} - REFUSED_PARAMETERS.keys() - {"action"}
+    similar = get_close_matches(name.lower(), sorted(current), 1)
+    return f"; did you mean '{similar[0]}'?" if similar else ""
+
+
+def identify_target(metadata: AgentMetadata, values: Mapping[str, Any]) -> dict[str, str]:
+    """Return the parameters that say which machine a device switches, under their current names: all but secrets, the
+    user, and how the agent proceeds."""
+    described = ((metadata.parameters.get(name), value) for name, value in values.items())
+    return {
+        parameter.name: value
+        for parameter, value in described
+        if parameter and isinstance(value, str)
+        if parameter.name != "username" and parameter.type not in {"boolean", "second"}
+    }
+
+
+def drop_false_booleans(metadata: AgentMetadata, values: Mapping[str, str]) -> dict[str, str]:
+    """Return the values without booleans that are false by default anyway.
+
+    Many agents only test whether such a parameter was given, so that 0 would switch it on.
+    """
+
+    def is_needed(parameter: AgentParameter, value: str) -> bool:
+        is_false = parameter.type == "boolean" and value.lower() in FALSE_VALUES
+        return not is_false or parameter.default.lower() in TRUE_VALUES
+
+    return {name: value for name, value in values.items() if is_needed(metadata.parameters[name], value)}
+
+
+FenceDevice: TypeAlias = Mapping[str, Any]
+"""A device as in the settings: ``agent``, and ``parameters`` by name, each a string or ``{"file": path}``."""
+
+AGENT_PATH = "/usr/sbin:/sbin"
+"""Where fence agents are searched for, in addition to the PATH."""
+STATUS_ON, STATUS_OFF = 0, 2
+ALREADY_OFF = "already off"
+"""Part of the output of ``off`` if there was nothing to switch off."""
+ORPHAN_KILL_DELAY_S = 1.0
+"""How long after its deadline ``timeout`` kills an agent whose starter was killed and cannot do it."""
+
+_LOG_PREFIX = re.compile(r"(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ?(root:)?")
+_USAGE_HINT = "Please use '-h' for usage"
+
+_metadata_cache: dict[tuple[Path, int, int], AgentMetadata] = {}
+"""By an agent's path, time of change and size. Saves one run of the agent per power-off."""
+
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class PowerError(HacoreError):
+    """The power could not be verified to be off. The message is one line, for operators."""
+
+
+class RefusedAgentError(PowerError):
+    """The agent's "off" does not prove that a node has no power."""
+
+    def __init__(self, agent: str, reason: str) -> None:
+        super().__init__(f"{agent} cannot be used: it {reason}; `hacore fencing agents` lists those that can")
+        self.reason = reason
+
+
+@dataclass(frozen=True, slots=True)
+class _Outlet:
+    """One power outlet, or one machine, that an agent switches."""
+
+    agent: str
+    parameters: Mapping[str, str]
+
+
+def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float, recently_on: Sequence[FenceDevice] = ()) -> None:
+    """Switch a node off. Returns once all devices of one level have reported off, after they were switched off.
+
+    ``recently_on``: the devices that have reported on a short time ago.
+
+    Raises :class:`PowerError`, with the reason for each level, no later than ``until_s``. The power may be off or on
+    then.
+    """
+    reasons = []
+    for number, devices in enumerate(levels, 1):
+        share_s = (until_s - now_s()) / (len(levels) - number + 1)
+        try:
+            _switch_off(devices, now_s() + share_s, recently_on)
+        except PowerError as problem:
+            reasons.append(f"level {number}: {problem}")
+        else:
+            return
+    raise PowerError("; ".join(reasons))
+
+
+def _switch_off(devices: Sequence[FenceDevice], until_s: float, recently_on: Sequence[FenceDevice]) -> None:
+    found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
+    described = [
+        (Device(device["agent"], is_bmc(device), device in recently_on, len(outlets)), outlets)
+        for device, outlets in zip(devices, found, strict=True)
+    ]
+    _run_on_all(lambda pair: _cut_power(*pair, until_s), described)
+    if doubt := explain_remaining_power(_run_on_all(lambda outlets: _read_state(outlets, until_s), found)):
+        raise PowerError(doubt)
+
+
+def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
+    """Run ``action`` on all items in parallel. Once all have finished, raises the error of the first that failed."""
+    with ThreadPoolExecutor(max(1, len(items))) as pool:
+        return list(pool.map(action, items))
+
+
+def is_bmc(device: FenceDevice) -> bool:
+    """Whether the device's agent is one of :data:`BMC_AGENTS`."""
+    return device["agent"] in BMC_AGENTS
+
+
+def query_status(device: FenceDevice, until_s: float) -> str:
+    """Return the power state that the device reports, ``on`` or ``off``. Raises :class:`PowerError`."""
+    return _read_state(_find_outlets(device, until_s), until_s)
+
+
+def validate_device(device: FenceDevice, until_s: float) -> AgentMetadata:
+    """Return the agent's metadata. Raises :class:`PowerError` if the device can never work as configured. Does not
+    connect to it.
+
+    The files of secrets need not exist on this machine.
+    """
+    agent = device["agent"]
+    metadata = read_metadata(agent, until_s)
+    values = {name: value if isinstance(value, str) else None for name, value in device.get("parameters", {}).items()}
+    _require_valid_parameters(agent, metadata, values)
+    if "validate-all" in metadata.actions:
+        parameters = {name: "secret" if value is None else value for name, value in values.items()}
+        _run_action(_Outlet(agent, drop_false_booleans(metadata, parameters)), "validate-all", until_s)
+    return metadata
+
+
+def find_agents(timeout_s: float) -> dict[str, str]:
+    """Return the installed agents by name, each with the reason why it cannot be used, or an empty string."""
+
+    def explain_refusal(agent: str) -> str:
+        try:
+            read_metadata(agent, now_s() + timeout_s)
+        except PowerError as problem:
+            return problem.reason if isinstance(problem, RefusedAgentError) else str(problem)
+        return ""
+
+    agents = _installed_agents()
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        return dict(zip(agents, pool.map(explain_refusal, agents), strict=True))
+
+
+def read_metadata(agent: str, until_s: float) -> AgentMetadata:
+    """Return the agent's metadata. Raises :class:`RefusedAgentError` if hacore cannot rely on the agent."""
+    program = _find_program(agent)
+    for name in (agent, program.resolve().name):
+        if name in REFUSED_AGENTS:
+            raise RefusedAgentError(agent, REFUSED_AGENTS[name].reason)
+    stat = program.stat()
+    key = (program, stat.st_ctime_ns, stat.st_size)
+    if key not in _metadata_cache:
+        _metadata_cache[key] = _query_metadata(agent, until_s)
+    return _metadata_cache[key]
+
+
+def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
+    output = _run_agent(_Outlet(agent, {}), "metadata", until_s).stdout
+    try:
+        metadata = parse_metadata(output)
+    except ParseError:
+        raise RefusedAgentError(agent, "does not describe itself in the format of fence agents") from None
+    for action, reason in MISSING_ACTIONS.items():
+        if action not in metadata.actions:
+            raise RefusedAgentError(agent, reason)
+    return metadata
+
+
+def _require_valid_parameters(agent: str, metadata: AgentMetadata, values: Mapping[str, str | None]) -> None:
+    if errors := list(find_parameter_errors(metadata, values)):
+        raise PowerError(f"{agent}: {'; '.join(errors)} (see {agent} -o metadata)")
+
+
+def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
+    """Return what the device switches, one outlet per plug. Raises :class:`PowerError` if hacore cannot use it.
+
+    Agents accept a list of plugs, but some, such as fence_apc_snmp, switch only the first one and then report off. The
+    outlets of a device are used one after the other, because many devices allow only one login at a time.
+    """
+    agent = device["agent"]
+    metadata = read_metadata(agent, until_s)
+    values = {name: _read_value(value) for name, value in device.get("parameters", {}).items()}
+    _require_valid_parameters(agent, metadata, values)
+    parameters = drop_false_booleans(metadata, values)
+    if is_bmc(device) and "power_wait" in metadata.parameters:
+        parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
+    plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
+    if plug_name is None or "plug_separator" not in metadata.parameters:
+        return [_Outlet(agent, parameters)]
+    plugs = parameters[plug_name].split(parameters.get("plug_separator", ","))
+    return [_Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
+
+
+def _cut_power(device: Device, outlets: Sequence[_Outlet], until_s: float) -> None:
+    """Switch a device's outlets off. Raises :class:`PowerError` at the first answer that does not count."""
+    for outlet in outlets:
+        was_off = ALREADY_OFF in _run_action(outlet, "off", until_s).lower()
+        if doubt := explain_doubtful_switch(device, was_off=was_off):
+            raise PowerError(doubt)
+
+
+def _read_state(outlets: Sequence[_Outlet], until_s: float) -> str:
+    """Return ``off`` if all outlets of a device are off, otherwise ``on``."""
+    return "off" if {_read_outlet_state(outlet, until_s) for outlet in outlets} == {"off"} else "on"
+
+
+def _read_outlet_state(outlet: _Outlet, until_s: float) -> str:
+    result = _run_agent(outlet, "status", until_s)
+    words = {line.strip().lower() for line in result.stdout.splitlines()}
+    for state, expected in (("on", STATUS_ON), ("off", STATUS_OFF)):
+        if result.returncode == expected and f"status: {state}" in words:
+            return state
+    raise PowerError(_failure_message(outlet, "status", result))
+
+
+def _run_action(outlet: _Outlet, action: str, until_s: float) -> str:
+    """Return the agent's output. Raises :class:`PowerError` if the action failed."""
+    result = _run_agent(outlet, action, until_s)
+    if result.returncode != 0:
+        raise PowerError(_failure_message(outlet, action, result))
+    return result.stdout
+
+
+def _failure_message(outlet: _Outlet, action: str, result: subprocess.CompletedProcess[str]) -> str:
+    """Return what failed, with the line of the agent's output that explains it; often that is not the last one."""
+    lines = [line.strip() for line in (result.stdout + "\n" + result.stderr).splitlines()]
+    lines = [line for line in lines if line and not line.endswith(_USAGE_HINT)]
+    errors = [line for mark in ("Failed:", "ERROR:") for line in lines if mark in line]
+    text = f"{outlet.agent} {action} exited with {result.returncode}"
+    if not lines:
+        return text
+    reason = errors[0] if errors else lines[-1]
+    return f"{text}: {_LOG_PREFIX.sub('', reason, count=1)}"
+
+
+def _search_path() -> str:
+    return f"{os.environ.get('PATH', '')}:{AGENT_PATH}"
+
+
+def _installed_agents() -> list[str]:
+    found = {path.name for directory in _search_path().split(":") for path in Path(directory).glob("fence_*")}
+    return sorted(name for name in found if shutil.which(name, path=_search_path()))
+
+
+def _find_program(agent: str) -> Path:
+    program = shutil.which(agent, path=_search_path())
+    if program is None:
+        similar = get_close_matches(agent, _installed_agents(), 1)
+        fix = f"did you mean {similar[0]}?" if similar else "install the package fence-agents on this node"
+        raise PowerError(f"{agent} is not installed; {fix}")
+    return Path(program)
+
+
+def _run_agent(outlet: _Outlet, action: str, until_s: float) -> subprocess.CompletedProcess[str]:
+    """Return the agent's exit code and output. No process of the agent is left afterwards."""
+    program = _find_program(outlet.agent)
+    left_s = until_s - now_s()
+    if left_s <= 0:
+        raise PowerError(f"no time left to run {outlet.agent} {action}")
+    command = ["timeout", "--signal=KILL", f"{left_s + ORPHAN_KILL_DELAY_S:.3f}", str(program)]
+    lines = "".join(f"{name}={value}\n" for name, value in {**outlet.parameters, "action": action}.items())
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="replace",
+        start_new_session=True,
+    ) as process:
+        try:
+            output, errors = process.communicate(lines, left_s)
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the process group is still its own
+            raise PowerError(f"{outlet.agent} {action} timed out") from None
+        return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
+def _read_value(value: Any) -> str:
+    """Return a parameter's value, read from its file if it is kept in one."""
+    if isinstance(value, str):
+        return value
+    try:
+        return read_secret(value["file"])
+    except SecretFileError as problem:
+        raise PowerError(str(problem)) from None

@@ -1,0 +1,1 @@
+"""Records what the daemons decide and what operators change, for `hacore history` and `hacore why`."""

@@ -1,0 +1,150 @@
+"""The cluster's history: a bounded record of decisions, events and changes in the store, which every node can read.
+
+No decision depends on the history. Each kind of entry has a document of its own, so that frequent kinds cannot displace
+rare ones. An invalid entry is left out, and is gone after the next write.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Annotated, TypeAlias
+
+import msgspec
+
+from hacore.core.protocol.requests import HISTORY
+
+FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
+    f"{HISTORY}{name}" for name in ("failovers", "changes", "moves", "nodes", "services")
+)
+MAX_BYTES = {FAILOVERS: 128_000, CHANGES: 128_000, MOVES: 64_000, NODES: 48_000, SERVICES: 64_000}
+"""By document, the most important first. Together they fit into one file of pmxcfs, which may have 1 MiB."""
+MAX_TEXT_LENGTH = 300
+DAY_S = 86_400
+PROTECTED_DAYS = 40
+"""A full document drops older entries first."""
+
+DOCUMENT_BY_EVENT = {
+    event: key
+    for key, events in {
+        FAILOVERS: "fencing_requested powered_off power_off_failed recovery_blocked services_killed reset_needed "
+        "kill_failed",
+        CHANGES: "added changed removed command",
+        MOVES: "rebalance move_failed move_cancelled",
+        NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "
+        "node_check disarmed disarm_withdrawn rearmed cluster_shutdown cluster_resumed",
+        SERVICES: "service_state service_started service_exited service_crash_looping service_removed start_failed "
+        "service_held_back already_running stop_failed operation_failed member_failed second_copy command_refused "
+        "service_unlocked operation_aborted replica_state",
+    }.items()
+    for event in events.split()
+}
+"""The events that are recorded. Changes of states that belong to a failover or a move go to those documents."""
+FENCING_STATES = frozenset({"fence", "recovery"})
+MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", *FENCING_STATES})
+"""States in which a service is about to get another node."""
+
+TimeOfDay: TypeAlias = Annotated[float, msgspec.Meta(ge=0, lt=1e11)]
+
+
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A decision of a master, an event on a node, or a change by an operator."""
+
+    at_s: TimeOfDay
+    """Seconds since 1970, by the clock of ``host``."""
+    host: str
+    """The node whose daemon has recorded the entry, or the host name of the operator's machine."""
+    event: str
+    revision: int = 0
+    """That of the decision or change; for an event, that of the daemon's last read. It orders what clocks cannot."""
+    services: list[str] = []
+    node: str = ""
+    """The node that the entry is about; for services, the node that they had before."""
+    about: dict[str, str] = {}
+    rows: list[tuple[str, list[str]]] = []
+    """The rows that led to a decision, each with the facts that held."""
+    since_s: TimeOfDay = 0.0
+    """When the node last wrote its heartbeat before a fencing, or renewed its lock before an outage; by its clock."""
+    user: str = ""
+    """The login name of the operator."""
+
+    @property
+    def states(self) -> list[str]:
+        """The states through which a decision has led, the first and the last one included."""
+        return " ".join(self.about.get(name, "") for name in ("from", "via", "to")).split()
+
+    @property
+    def document(self) -> str:
+        """The key of the document to which the entry belongs."""
+        if not FENCING_STATES.isdisjoint(self.states):
+            return FAILOVERS
+        is_move = "moved_to" in self.about or not MOVING_STATES.isdisjoint(self.states)
+        return MOVES if is_move else DOCUMENT_BY_EVENT[self.event]
+
+
+def shorten(value: object) -> str:
+    """Return a value as a short line of printable text."""
+    text = ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+    text = text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 3]}..."
+    return "".join(char if char.isprintable() else " " for char in text)
+
+
+def select_dropped(entries: Sequence[Entry], sizes: Sequence[int], max_bytes: int) -> set[int]:
+    """Return the indexes of the entries without which the others fit into ``max_bytes``. The newest is the last.
+
+    Entries older than PROTECTED_DAYS go first. Then goes the oldest entry of the busiest subject of the busiest day, so
+    a storm displaces its own entries. The newest quarter of the document always stays.
+    """
+    excess, dropped = sum(sizes) - max_bytes, set[int]()
+    day_bytes, later_bytes = Counter[int](), sum(sizes)
+    subject_bytes = defaultdict[int, Counter[str]](Counter)
+    indexes = defaultdict[tuple[int, str], deque[int]](deque)
+    for index, entry in enumerate(entries):
+        if excess <= 0 or later_bytes <= max_bytes // 4:
+            break
+        later_bytes -= sizes[index]
+        if entry.at_s < entries[-1].at_s - PROTECTED_DAYS * DAY_S:
+            dropped.add(index)
+            excess -= sizes[index]
+        else:
+            day, subject = int(entry.at_s // DAY_S), " ".join(entry.services) or entry.node
+            day_bytes[day] += sizes[index]
+            subject_bytes[day][subject] += sizes[index]
+            indexes[day, subject].append(index)
+    while excess > 0:
+        ((day, _),) = day_bytes.most_common(1)
+        ((subject, _),) = subject_bytes[day].most_common(1)
+        index = indexes[day, subject].popleft()
+        dropped.add(index)
+        excess -= sizes[index]
+        day_bytes[day] -= sizes[index]
+        subject_bytes[day][subject] -= sizes[index]
+    return dropped
+
+
+@dataclass(frozen=True)
+class ClusterHistory:
+    """All entries, the oldest first."""
+
+    entries: Sequence[Entry] = ()
+    dropped_until_s: Mapping[str, float] = field(default_factory=dict)
+    """By document that has been full: the time of the latest entry that it has dropped."""
+
+    def find(self, subject: str, *events: str) -> list[Entry]:
+        """Return these events of a service or a node, in the order of their revisions."""
+        return [entry for entry in self._by_subject.get(subject, ()) if entry.event in events]
+
+    @cached_property
+    def _by_subject(self) -> dict[str, list[Entry]]:
+        found: dict[str, list[Entry]] = {}
+        for entry in sorted(self.entries, key=lambda entry: entry.revision):
+            for subject in (*entry.services, entry.node):
+                found.setdefault(subject, []).append(entry)
+        return found
+
+
+def sort_entries(entries: Iterable[Entry]) -> list[Entry]:
+    """Return entries by time; the election of a master before its first decisions."""
+    return sorted(entries, key=lambda entry: (entry.at_s, entry.event != "master_changed"))

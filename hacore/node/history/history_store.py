@@ -1,0 +1,261 @@
+"""Read the history from the store, and append to it.
+
+The changes of operators are recorded here: when, on which host, by which user, and the difference without secrets.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import pwd
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import fields, replace
+
+from hacore.core.documents.redaction import MASK, hide_document
+from hacore.core.documents.schema import (
+    COMMANDS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    UPDATE,
+    Resource,
+    Settings,
+)
+from hacore.core.documents.validation import valid_value
+from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
+from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.linux.clock import time_of_day_s
+from hacore.node.history.cluster_history import (
+    CHANGES,
+    MAX_BYTES,
+    ClusterHistory,
+    Entry,
+    TimeOfDay,
+    select_dropped,
+    shorten,
+    sort_entries,
+)
+from hacore.node.stores import Store, StoreError
+from hacore.node.stores.encoding import count_bytes
+
+MAX_ATTEMPTS = 100
+"""How often a write is tried. A conflict means that another writer succeeded."""
+MAX_DIFFERENCES = 20
+"""How many values of one change are recorded."""
+BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version", "proposed_config", "proposal_id"})
+"""The fields of a service that commands write for the daemons."""
+
+
+class _Document(msgspec.Struct):
+    entries: list[JSON] = []
+    dropped_until_s: TimeOfDay = 0.0
+    """The time of the latest entry that was dropped."""
+
+
+def read_history(store: Store) -> ClusterHistory:
+    """Return the history. Raises StoreError."""
+    snapshot = _read(store, HISTORY)
+    documents = {key: _parse(snapshot[key].value) for key in MAX_BYTES}
+    found = (entry for entries, _ in documents.values() for entry in entries)
+    return ClusterHistory(sort_entries(found), {key: until_s for key, (_, until_s) in documents.items() if until_s})
+
+
+def append(store: Store, key: str, new: Sequence[Entry]) -> None:
+    """Append entries to the document ``key``, unless it has them: so this may be repeated. Raises StoreError."""
+    for _ in range(MAX_ATTEMPTS):
+        seen = _read(store, key)[key]
+        entries, dropped_until_s = _parse(seen.value)
+        known = set(map(msgspec.json.encode, entries))
+        entries += [entry for entry in new if msgspec.json.encode(entry) not in known]
+        answer = store.transact({key: seen.revision}, {key: _dump_bounded(key, entries, dropped_until_s)})
+        if isinstance(answer, Committed):
+            return
+        if isinstance(answer, Unavailable):
+            raise StoreUnavailableError(f"the store did not answer: {answer.reason}")
+    raise StoreUnavailableError(f"'{key}' was changed by others {MAX_ATTEMPTS} times in a row")
+
+
+def _read(store: Store, prefix: str) -> Snapshot:
+    answer = store.read((prefix,))
+    if isinstance(answer, Unavailable):
+        raise StoreUnavailableError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
+    return answer
+
+
+def _parse(value: JSON) -> tuple[list[Entry], float]:
+    """Return the valid entries of a document, and the time of the latest dropped one."""
+    document, entries = _Document(), []
+    with suppress(msgspec.ValidationError):
+        document = msgspec.convert(value, _Document)
+    for raw in document.entries:
+        with suppress(msgspec.ValidationError):
+            entries.append(msgspec.convert(raw, Entry))
+    return entries, document.dropped_until_s
+
+
+def _dump_bounded(key: str, entries: Sequence[Entry], dropped_until_s: float) -> JSON:
+    values = msgspec.json.decode(msgspec.json.encode(entries))
+    dropped = select_dropped(entries, [count_bytes(value) + 1 for value in values], MAX_BYTES[key])
+    return {
+        "entries": [value for index, value in enumerate(values) if index not in dropped],
+        "dropped_until_s": max([dropped_until_s, *(entries[index].at_s for index in dropped)]),
+    }
+
+
+# ------------------------------------------------------------------------------------------------- changes of operators
+
+
+def commit_change(
+    store: Store, seen: Snapshot, writes: Mapping[str, JSON], depends_on: tuple[str, ...] = ()
+) -> Committed | Conflict | Unavailable:
+    """Write documents for an operator, if they and those in ``depends_on`` are as in ``seen``, and record the change.
+
+    The record is a second transaction, because a change must not fail for its record. Raises StoreError.
+    """
+    answer = store.transact({key: seen[key].revision for key in (*writes, *depends_on)}, writes)
+    if isinstance(answer, Committed):
+        record_change(store, seen, writes, answer.revision)
+    return answer
+
+
+def record_change(store: Store, seen: Snapshot, writes: Mapping[str, JSON], revision: int) -> None:
+    """Record what a transaction has changed in the documents ``seen``. Logs a warning if that fails."""
+    base = _make_entry("changed", revision)
+    _record(store, [entry for key, value in writes.items() for entry in _describe(base, key, seen[key].value, value)])
+
+
+def record_command(store: Store, text: str, node: str) -> None:
+    """Record a command about a node that has taken effect without the master's queue. Logs a warning if that fails."""
+    _record(store, [replace(_make_entry("command", 0), node=node, about={"": shorten(text)})])
+
+
+def _make_entry(event: str, revision: int) -> Entry:
+    host, user = shorten(socket.gethostname()), shorten(_find_login_user())
+    return Entry(round(time_of_day_s(), 3), host, event, revision, user=user)
+
+
+def _record(store: Store, entries: list[Entry]) -> None:
+    try:
+        if entries:
+            append(store, CHANGES, entries)
+    except StoreError as problem:
+        logging.getLogger("hacore").warning("the change was made, but the history may lack it: %s", problem)
+
+
+def _find_login_user() -> str:
+    """Return the user who has logged in, also after su or sudo."""
+    with suppress(OSError, KeyError, ValueError):
+        return pwd.getpwuid(int(Path("/proc/self/loginuid").read_text())).pw_name
+    with suppress(KeyError):
+        return os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
+    return str(os.getuid())
+
+
+def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
+    """Yield an entry for each command, service, rule or member that differs; for other documents, one entry."""
+    if key == COMMANDS and (commands := _find_new_commands(old, new)):
+        yield from (_describe_command(base, command) for command in commands)
+    elif key == MEMBERS and isinstance(old or [], list) and isinstance(new, list):
+        for event, nodes, others in (("added", new, old or []), ("removed", old or [], new)):
+            for node in (shorten(node) for node in nodes if node not in others):
+                yield replace(base, event=event, node=node, about={"": f"the member {node}"})
+    elif key in {RESOURCES, RULES} and isinstance(old or {}, dict) and isinstance(new, dict):
+        for name in sorted({*(old or {}), *new}):
+            yield from _describe_part(base, key, name, (old or {}).get(name), new.get(name))
+    elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
+        old, new = _add_defaults(Settings, old, new) if key == SETTINGS else (old, new)
+        differences = _list_differences(old, new, hide_document(key, old), hide_document(key, new))
+        node = (new or old).get("node", "") if key == UPDATE and isinstance(new or old, dict) else ""
+        subject = {"": "the settings" if key == SETTINGS else f"the document {shorten(key)}"}
+        yield replace(base, event=_choose_event(old, new), node=shorten(node), about=subject | differences)
+
+
+def _find_new_commands(old: JSON, new: JSON) -> list[str]:
+    before, after = ((valid_value(COMMANDS, value) or {}).get("queue", []) for value in (old, new))
+    return [command["text"] for command in after if command not in before]
+
+
+def _describe_command(base: Entry, text: str) -> Entry:
+    verb, *arguments = shorten(text).split() or [""]
+    services = [argument for argument in arguments if ":" in argument]
+    nodes = [] if verb in {"stop", "disarm-ha"} else [argument for argument in arguments if argument not in services]
+    return replace(base, event="command", services=services, node="".join(nodes[:1]), about={"": shorten(text)})
+
+
+def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> Iterator[Entry]:
+    """Yield an entry if the service or the rule ``name`` differs."""
+    if old == new:
+        return
+    old, new = _add_defaults(Resource, old, new) if key == RESOURCES else (old, new)
+    hidden = (hide_document(key, {name: value})[name] for value in (old, new))
+    if differences := _list_differences(_without_bookkeeping(old), _without_bookkeeping(new), *hidden):
+        services = [name] if key == RESOURCES else _get_field(new or old, "resources")
+        yield replace(
+            base,
+            event=_choose_event(old, new),
+            services=[shorten(sid) for sid in services[:MAX_DIFFERENCES]] if isinstance(services, list) else [],
+            about={"": shorten(name if key == RESOURCES else f"the rule {name}"), **differences},
+        )
+
+
+def _add_defaults(kind: type[Resource] | type[Settings], old: JSON, new: JSON) -> tuple[JSON, JSON]:
+    """Return both sides of a change with the values that documents omit."""
+    if not (isinstance(old, dict) and isinstance(new, dict)):
+        return old, new
+    defaults = {field.name: field.default for field in fields(kind) if isinstance(field.default, str | int | float)}
+    return defaults | old, defaults | new
+
+
+def _choose_event(old: JSON, new: JSON) -> str:
+    if old is None:
+        return "added"
+    return "removed" if new is None else "changed"
+
+
+def _without_bookkeeping(part: JSON) -> JSON:
+    return {name: part[name] for name in part if name not in BOOKKEEPING_FIELDS} if isinstance(part, dict) else part
+
+
+def _get_field(value: JSON, name: str) -> JSON:
+    return value.get(name) if isinstance(value, dict) else None
+
+
+def _list_differences(old: JSON, new: JSON, hidden_old: JSON, hidden_new: JSON) -> dict[str, str]:
+    """Return the values that differ, by dotted path; only one side if the whole was added or removed."""
+    found = _find_differences(((old, hidden_old), (new, hidden_new)), ())
+    text = {"added": "{after}", "removed": "{before}", "changed": "{before} -> {after}"}[_choose_event(old, new)]
+    differences = {
+        shorten(path or "value"): shorten(text.format(before=before, after=after))
+        for path, before, after in islice(found, MAX_DIFFERENCES)
+    }
+    return differences | ({"...": f"and {more} more"} if (more := sum(1 for _ in found)) else {})
+
+
+def _find_differences(sides: tuple[tuple[JSON, JSON], ...], path: tuple[str, ...]) -> Iterator[tuple[str, str, str]]:
+    """Yield path, old and new text of each difference. ``sides``: the old and new value, each with its hidden form."""
+    (old, _), (new, _) = sides
+    if old == new:
+        return
+    if isinstance(old or {}, dict) and isinstance(new or {}, dict) and (old or new):
+        for name in {**(old or {}), **(new or {})}:
+            inner = tuple((_get_field(value, name), _get_field(hidden, name)) for value, hidden in sides)
+            yield from _find_differences(inner, (*path, name))
+    else:
+        yield ".".join(path), _format_value(*sides[0]), _format_value(*sides[1])
+
+
+def _format_value(value: JSON, hidden: JSON) -> str:
+    if value is None:
+        return "unset"
+    if hidden != value and not isinstance(hidden, dict | list):
+        return MASK
+    return hidden if isinstance(hidden, str) and hidden else json.dumps(hidden)

@@ -1,0 +1,462 @@
+"""Collect a node's reports in the background, and publish them. Those of disk, load and prerequisites are here.
+
+A new report needs a :class:`NodeReport`, a :class:`Collector`, and an entry in the list of the LRM's host. Each report
+has its own thread and its own connection to the store, so neither the LRM nor another report waits for it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing, suppress
+from importlib.util import find_spec
+from math import inf
+from pathlib import Path
+from typing import Generic, TypeVar
+
+import msgspec
+
+from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import (
+    AUTHORITY_REPORT,
+    DISK_REPORT,
+    DRILL_REPORT,
+    LOAD_REPORT,
+    PREREQUISITES_REPORT,
+    SOFTDOG_REPORT,
+    DrillRequest,
+    Lack,
+    LoadReport,
+    NodeReport,
+    SealedInventory,
+    drill_request_key,
+    is_active,
+    shorten_reason,
+)
+from hacore.core.documents.schema import Capacity, Resource, Usage, dump
+from hacore.core.evidence.detached_parts import assign_roles
+from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError
+from hacore.core.operations.service import Service, is_upgrading
+from hacore.core.protocol.requests import Committed, Job, Problem, Snapshot
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.control_group import find_root
+from hacore.linux.file_access import open_private
+from hacore.linux.hardware import Reading, read_cgroup, read_machine, read_size
+from hacore.linux.tasks import BackgroundTask
+from hacore.node.config.machine import has_authority
+from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.node.stores import Store, StoreError
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, is_hardware_missing
+from hacore.services import ServiceError
+from hacore.services.execution.helper_process import HelperTimeoutError, run
+from hacore.services.local_host import LocalHost, open_service
+
+T = TypeVar("T")
+
+SLOW_COLLECTION_S = 0.05
+DELAY_FACTOR, MAX_DELAY_S = 10, 5.0
+"""After a slow collection, changed duties cause no early one for this multiple of its duration."""
+
+
+class Collector(ABC, Generic[T]):
+    """Declares when and how a node collects one of its reports. Only :meth:`collect` may block."""
+
+    report: NodeReport[T] | NodeReport[T | None]
+    interval_s: float
+    """From the begin of one collection to the next. :meth:`collect` may change it."""
+
+    @abstractmethod
+    def collect(self, duties: NodeDuties, /) -> T | None:
+        """Return the report; None if there is none yet."""
+
+    def is_needed(self, _duties: NodeDuties, _published: T | None, /) -> bool:
+        """Whether the report is collected at all, given the duties and the published report."""
+        return True
+
+    def is_outdated(self, _collected: NodeDuties, _duties: NodeDuties, /) -> bool:
+        """Whether a collection is due at once, given the duties of the last one and the present duties."""
+        return False
+
+    def is_worth_writing(self, report: T, published: T) -> bool:
+        """Whether the report differs enough from the published one."""
+        return report != published
+
+
+class ReportPublisher(Generic[T]):
+    """Keeps one report of the node up to date. ``warn`` gets each new problem other than those of the store."""
+
+    def __init__(self, collector: Collector[T], open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
+        self._collector, self._open_store, self._warn = collector, open_store, warn
+        self._task = BackgroundTask(self._update, collector.report.prefix)
+        self._duties: NodeDuties | None = None
+        self._collected: NodeDuties | None = None
+        """The duties with which the last collection began."""
+        self._published: T | None = None
+        """The report that the store has confirmed."""
+        self._last_problem = ""
+        self._not_before_s = 0.0
+
+    def observe(self, duties: NodeDuties) -> None:
+        """Begin an update if one is due. Does not wait."""
+        self._duties = duties
+        if not self._collector.is_needed(duties, self._published):
+            return
+        may_be_early = now_s() >= self._not_before_s
+        if may_be_early and self._collected is not None and self._collector.is_outdated(self._collected, duties):
+            self._task.start()
+        else:
+            self._task.start_if_due(self._collector.interval_s)
+
+    def _update(self) -> None:
+        """Collect the report, and write it if it has changed. After a failure, the next update tries again."""
+        duties = self._collected = self._duties
+        assert duties is not None
+        key = self._collector.report.key(duties.node)
+        began_s = now_s()
+        try:
+            report = self._collector.collect(duties)
+            self._delay_next(now_s() - began_s)
+            if report is None:
+                return
+            if self._published is None or self._collector.is_worth_writing(report, self._published):
+                self._write(key, report)
+        except StoreError:
+            pass  # the LRM's own calls report it
+        except Exception as problem:
+            if repr(problem) != self._last_problem:
+                self._last_problem = repr(problem)
+                self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
+
+    def _delay_next(self, took_s: float) -> None:
+        if took_s >= SLOW_COLLECTION_S:
+            self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
+
+    def _write(self, key: str, report: T) -> None:
+        document = json.loads(json.dumps(dump(report)))  # stores accept no tuples
+        self._published = None  # a write without an answer may take effect
+        with closing(self._open_store()) as store:
+            if isinstance(store.transact({}, {key: document}), Committed):
+                self._published = report
+
+
+def make_problem(error: BaseException) -> Problem:
+    """Return an error that has just occurred, as it is published."""
+    reason = shorten_reason(str(error) if isinstance(error, ServiceError) else repr(error))
+    return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
+
+
+MIN_FREE_MIB = 200
+MAX_WRITE_S = 10.0
+"""A disk that needs longer for one small write hangs."""
+
+
+class DiskCollector(Collector[str]):
+    """Writes to the disk with the node's state regularly. Otherwise its fault would show only at the next start."""
+
+    report = DISK_REPORT
+    interval_s = 10.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._deadline_s = inf
+
+    @property
+    def is_hanging(self) -> bool:
+        return now_s() > self._deadline_s
+
+    def collect(self, _duties: NodeDuties) -> str:
+        self._deadline_s = now_s() + MAX_WRITE_S
+        try:
+            with os.fdopen(open_private(self._home / "disk-probe", os.O_WRONLY | os.O_DSYNC), "wb") as file:
+                file.write(b"\n")
+            is_full = shutil.disk_usage(self._home).free < MIN_FREE_MIB * 2**20
+        except OSError as problem:
+            return f"{self._home} cannot be written: {problem.strerror}"
+        finally:
+            self._deadline_s = inf
+        return f"{self._home} has less than {MIN_FREE_MIB} MiB free" if is_full else ""
+
+
+MONITORS_PER_INTERVAL = 3
+"""Usage is averaged over this many ``monitor_s``."""
+SIZE_INTERVAL_S = 300.0
+"""How often drivers are asked again for the sizes of services."""
+_NODE = ""
+
+
+class LoadCollector(Collector[LoadReport]):
+    """Measures the sizes and the usage of the node and its services."""
+
+    report = LOAD_REPORT
+
+    def __init__(self, home: Path, monitor_s: float, *, shares_machine: bool) -> None:
+        self._home, self._shares_machine = home, shares_machine
+        self.interval_s = MONITORS_PER_INTERVAL * monitor_s
+        self._read_s = self._sizes_due_s = 0.0
+        self._readings: dict[str, Reading] = {}
+        self._sizes: dict[str, Capacity] = {}
+        self._asked: set[str] = set()
+
+    def is_needed(self, duties: NodeDuties, published: LoadReport | None) -> bool:
+        # With the scheduler `basic`, one report without usage is enough.
+        return duties.settings.scheduler != "basic" or published is None or published.usage is not None
+
+    def is_worth_writing(self, report: LoadReport, published: LoadReport) -> bool:
+        return report.differs_from(published)
+
+    def collect(self, duties: NodeDuties) -> LoadReport | None:
+        scheduler = duties.settings.scheduler
+        report = LoadReport(Capacity(*read_size(find_root())))
+        if scheduler != "basic":
+            report.service_sizes = self._find_sizes(duties)
+        if scheduler == "dynamic":
+            usages = self._measure(duties)
+            if not usages:
+                return None
+            report.usage = usages.pop(_NODE)
+            report.service_usages = usages
+        return report
+
+    def _find_sizes(self, duties: NodeDuties) -> dict[str, Capacity]:
+        """Return the sizes that drivers have read, by service."""
+        # Services that have left are kept, because their new node may not have reported them yet.
+        if now_s() >= self._sizes_due_s:
+            self._asked, self._sizes_due_s = set(), now_s() + SIZE_INTERVAL_S
+        local = {sid for sid, _ in duties.local_records}
+        for sid in local - self._asked:
+            with suppress(Exception):  # one driver must not prevent the report
+                service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
+                sizes = [driver.read_size(*part) for driver, part in service.select(Inspectable)]
+                if known := [size for size in sizes if size]:
+                    self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
+                self._asked.add(sid)
+        self._asked &= local
+        return {sid: size for sid, size in self._sizes.items() if sid in duties.resources}
+
+    def _measure(self, duties: NodeDuties) -> dict[str, Usage]:
+        """Return the usage since the last call; nothing if the node had other services then."""
+        readings = {sid: self._read(duties, sid) for sid, record in duties.local_records if is_active(record)}
+        readings[_NODE] = _add(readings.values()) if self._shares_machine else read_machine(find_root())
+        before, began_s = self._readings, self._read_s
+        self._readings, self._read_s = readings, now_s()
+        if before.keys() != readings.keys():
+            return {}
+        return {
+            name: Usage(round(max(0.0, cpu_s - before[name].cpu_s) / (self._read_s - began_s), 3), memory_bytes)
+            for name, (cpu_s, memory_bytes) in readings.items()
+        }
+
+    def _read(self, duties: NodeDuties, sid: str) -> Reading:
+        readings = []
+        with suppress(Exception):  # a service that cannot be measured counts as using nothing
+            service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
+            for driver, part in service.select(Inspectable):
+                cgroup = driver.find_control_group(*part)
+                if cgroup and cgroup.exists():
+                    readings.append(read_cgroup(cgroup))
+        return _add(readings)
+
+
+def _add(readings: Iterable[Reading]) -> Reading:
+    return Reading(*map(sum, zip(Reading(0.0, 0), *readings, strict=True)))
+
+
+MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
+PAUSE_FACTOR = 200
+"""A pause is this many times as long as the check before it, because an engine takes long to answer."""
+UPGRADE_PAUSE_S = 5.0
+"""The pause between two searches for a package upgrade. They are cheap unless one is in progress."""
+
+
+def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, Lack | str]:
+    """Return why this node cannot start services, by service."""
+    missing: dict[str, Lack | str] = {}
+    host = LocalHost(home, node)
+    for sid, config in configs.items():
+        try:
+            if lack := _find_lack(Service(host, sid, config)):
+                missing[sid] = lack
+        except Exception as problem:  # one driver must not prevent the checks of others
+            missing[sid] = make_problem(problem).reason
+    return missing
+
+
+def _find_lack(service: Service) -> Lack | None:
+    """Return the lack that the other parts are least likely to provide. Raises if a check has no result."""
+    lacks = []
+    for driver, part in service.select(Inspectable):
+        try:
+            driver.check_prerequisites(*part)
+        except HelperTimeoutError:
+            raise
+        except ServiceError as problem:
+            is_per_node = isinstance(problem, NotProvisionedError)
+            lacks.append(Lack(make_problem(problem).reason, is_per_node, has_earlier_parts=part != service.parts[0]))
+    return min(lacks, key=lambda lack: (lack.has_earlier_parts, not lack.is_per_node), default=None)
+
+
+def _find_upgrades(host: LocalHost, configs: Mapping[str, Config]) -> dict[str, Lack]:
+    """Return a lack for each service whose start would wait for the package manager."""
+    activity = host.observe_packages(next(iter(configs))) if configs else None
+    if not (activity and activity.unfinished):
+        return {}
+    waiting = (sid for sid, config in configs.items() if is_upgrading(host, Job("", sid, "started", config)))
+    return {sid: Lack(f"{sid}: its package is being upgraded there", is_per_node=True) for sid in waiting}
+
+
+class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
+    """Checks the prerequisites of all services: regularly, and when a configuration changes.
+
+    In between, it checks only the services that lack something, because moves wait for that. Package upgrades are
+    short, so each collection searches for them.
+    """
+
+    report = PREREQUISITES_REPORT
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self.interval_s = UPGRADE_PAUSE_S
+        self._configs: dict[str, Config] = {}
+        self._missing: dict[str, Lack | str] = {}
+        self._all_due_s = self._missing_due_s = 0.0
+
+    def is_needed(self, duties: NodeDuties, _published: dict[str, Lack | str] | None) -> bool:
+        return bool(duties.resources)
+
+    def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
+        return duties is not collected and _list_configs(collected) != _list_configs(duties)
+
+    def collect(self, duties: NodeDuties) -> dict[str, Lack | str]:
+        began_s, configs = now_s(), _list_configs(duties)
+        if began_s >= min(self._all_due_s, self._missing_due_s) or configs != self._configs:
+            self._check(duties.node, configs)
+        whole = {sid: resource.config for sid, resource in duties.resources.items()}
+        upgrades = _find_upgrades(LocalHost(self._home, duties.node), whole)
+        self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
+        return {**self._missing, **upgrades}
+
+    def _check(self, node: str, configs: dict[str, Config]) -> None:
+        began_s = now_s()
+        checks_all = began_s >= self._all_due_s or configs != self._configs
+        due = configs if checks_all else {sid: configs[sid] for sid in self._missing}
+        self._configs, self._missing = configs, find_missing(self._home, node, due)
+        took_s = now_s() - began_s
+        pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
+        if checks_all:
+            self._all_due_s, pause_s = now_s() + pause_s, MIN_PAUSE_S
+        self._missing_due_s = now_s() + pause_s
+
+
+def _list_configs(duties: NodeDuties) -> dict[str, Config]:
+    """Return the configurations without optional and stopped members, whose lacks prevent no start."""
+    configs: dict[str, Config] = {}
+    for sid, resource in duties.resources.items():
+        configs[sid] = resource.config
+        if parts := resource.part_ids():
+            detached = assign_roles(parts, resource.optional_members, resource.stopped_members).detached
+            configs[sid] = {**resource.config, "members": [part for part in parts if part not in detached]}
+    return configs
+
+
+INSPECTION_VARIABLE = "HACORE_INSPECTION"
+"""Passes the job to :mod:`hacore.node.reports.inspection`. Other users could read a command line."""
+MAX_INSPECTION_S = 600.0
+
+
+class InspectionJob(msgspec.Struct, frozen=True):
+    """The input of an inspection. After an upgrade of the package, the LRM of the previous release writes it."""
+
+    home: str
+    node: str
+    services: dict[str, Resource]
+    is_active: bool
+    public_key: str
+
+
+class DrillCollector(Collector[dict[str, SealedInventory | str]]):
+    """Answers each request of ``hacore drill`` once, and removes the answer when the request is gone."""
+
+    report = DRILL_REPORT
+    interval_s = 0.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._requests: list[DrillRequest] = []
+        self._answers: dict[str, SealedInventory | str] = {}
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Take the requests from documents that the daemon has read."""
+        prefix, requests = drill_request_key(""), []
+        for key, document in snapshot.documents.items():
+            if key.startswith(prefix):
+                with suppress(msgspec.ValidationError):
+                    requests.append(msgspec.convert(document.value, DrillRequest))
+        self._requests = requests
+
+    def is_needed(self, _duties: NodeDuties, published: dict[str, SealedInventory | str] | None) -> bool:
+        return bool(self._requests or published)
+
+    def collect(self, duties: NodeDuties) -> dict[str, SealedInventory | str]:
+        own = [request for request in self._requests if duties.node in request.nodes]
+        self._answers = {it.id: self._answers.get(it.id) or self._inspect(duties, it) for it in own}
+        return self._answers
+
+    def _inspect(self, duties: NodeDuties, request: DrillRequest) -> SealedInventory | str:
+        def end_if_withdrawn() -> None:
+            if request not in self._requests:
+                raise ServiceError("the drill has ended")
+
+        if not find_spec("cryptography"):
+            return f"{duties.node} cannot encrypt its answer; install hacore[tls] there"
+        if unknown := request.services - duties.resources.keys():
+            return f"{duties.node} has no configuration of {min(unknown)}"
+        services = {sid: duties.resources[sid] for sid in request.services}
+        has_service = any(sid in services for sid, _ in duties.records)
+        job = InspectionJob(str(self._home), duties.node, services, has_service, request.public_key)
+        command = (sys.executable, "-P", "-m", "hacore.node.reports.inspection")
+        variables = {INSPECTION_VARIABLE: json.dumps(dump(job))}
+        try:
+            result = run(duties.node, command, MAX_INSPECTION_S, variables, watch=end_if_withdrawn)
+            return msgspec.json.decode(result.output, type=SealedInventory)
+        except ServiceError as problem:
+            return make_problem(problem).reason
+        except msgspec.DecodeError:  # its error may quote a secret
+            return f"the inspection on {duties.node} has ended with exit code {result.code}; run `hacore doctor` there"
+
+
+class SoftdogCollector(Collector[bool]):
+    """Checks whether the node has fallen back to softdog. ``device`` is the configured watchdog."""
+
+    report = SOFTDOG_REPORT
+    interval_s = 60.0
+
+    def __init__(self, home: Path, device: str) -> None:
+        self._home, self._device = home, device
+
+    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
+        return bool(self._device)
+
+    def collect(self, _duties: NodeDuties) -> bool:
+        expects_hardware = self._device == "auto" and (self._home / HARDWARE_MARK).exists()
+        return expects_hardware and is_hardware_missing(watchdog_info.SYSTEM_ROOT)
+
+
+class AuthorityCollector(Collector[bool]):
+    """Checks whether the cluster's directory has the certificate authority of :mod:`hacore.node.config.credentials`."""
+
+    report = AUTHORITY_REPORT
+    interval_s = 10.0
+
+    def __init__(self, directory: Path, store: StoreBackend) -> None:
+        self._directory, self._store = directory, store
+
+    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
+        return isinstance(self._store, EtcdBackend) and bool(self._store.ca)
+
+    def collect(self, _duties: NodeDuties) -> bool:
+        return has_authority(self._directory)

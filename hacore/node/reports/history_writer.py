@@ -1,0 +1,163 @@
+"""Record what has happened, for later: a daemon's entries in the history, and the node's traces after an incident.
+
+The daemon waits for neither, and does not fail for them. Entries wait in memory while the store is unavailable, so they
+are lost if the process ends meanwhile. Traces are copied because they are rotated within hours.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hacore.core.documents.schema import STATUS, DocumentError, status_summary_of
+from hacore.core.errors import StoreUnavailableError
+from hacore.core.protocol.requests import EmitEvent, Request, Snapshot
+from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.tasks import MAX_QUEUED, BackgroundTask, Task
+from hacore.node.history.cluster_history import MAX_BYTES, Entry
+from hacore.node.history.history_store import append
+from hacore.node.history.observer import OUTAGE_EVENTS, DaemonObserver
+from hacore.node.stores import Store
+from hacore.node.trace import incident_files
+
+MAX_PENDING = 1000
+"""How many entries wait for the store, per document. Further ones replace the oldest."""
+BURST_WRITES, WRITE_INTERVAL_S = 60, 60.0
+"""After a burst of writes, a document is written once per interval, so that a crash loop does not wear out disks."""
+RETRY_S = 2.0
+"""The pause after a call without an answer. An unused connection is closed after the same time."""
+PAUSE_FACTOR, MAX_PAUSE_S = 20, 0.5
+"""After a write, entries accumulate for this multiple of its processor time, because each write has all entries."""
+FLUSH_TIMEOUT_S = 1.0
+"""How long a daemon's exit waits for pending entries."""
+
+
+class HistoryWriter:
+    """Records what ``observer`` derives. ``warn`` gets each problem that a retry will not fix."""
+
+    def __init__(self, observer: DaemonObserver, open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
+        self._observer, self._open_store, self._warn = observer, open_store, warn
+        self._observed = deque[Iterable[Entry]](maxlen=MAX_QUEUED)
+        self._pending = {key: deque[Entry](maxlen=MAX_PENDING) for key in MAX_BYTES}
+        """Only the thread uses these."""
+        self._full_burst_s = dict.fromkeys(MAX_BYTES, 0.0)
+        """By document: from when on a whole burst is allowed again."""
+        self._store: Store | None = None
+        self._wake = threading.Event()
+        self._is_finishing = False
+        self._last_problem = ""
+        self._thread = Task("history", self._run)
+        self._thread.start()
+
+    def observe(self, request: Request[Any], answer: object) -> None:
+        """Queue the entries for a request. Never waits, and raises nothing."""
+        try:
+            if entries := self._observer.observe(request, answer, time_of_day_s()):
+                self._observed.append(entries)
+                self._wake.set()
+        except Exception as problem:
+            self._report(problem)
+
+    def finish(self) -> None:
+        """Write the pending entries, unless that takes too long."""
+        self._is_finishing = True
+        self._wake.set()
+        self._thread.join(FLUSH_TIMEOUT_S)
+
+    def _run(self) -> None:
+        is_last_turn = False
+        while not is_last_turn:
+            has_work = self._store or self._observed or any(self._pending.values())
+            is_woken = self._wake.wait(RETRY_S if has_work else None)
+            self._wake.clear()
+            is_last_turn = self._is_finishing
+            try:
+                began_s = time.thread_time()
+                has_written = self._write_due_documents()
+                if has_written and not self._is_finishing:
+                    time.sleep(min(PAUSE_FACTOR * (time.thread_time() - began_s), MAX_PAUSE_S))
+                if is_last_turn or not (has_written or is_woken):
+                    self._disconnect()
+            except StoreUnavailableError:  # the daemon reports outages
+                time.sleep(0.0 if is_last_turn else RETRY_S)
+                self._wake.set()
+            except Exception as problem:
+                self._report(problem)
+                self._disconnect()
+                time.sleep(0.0 if is_last_turn else WRITE_INTERVAL_S)
+
+    def _write_due_documents(self) -> bool:
+        """Return whether a document was written. Raises StoreError."""
+        while self._observed:
+            for entry in self._observed.popleft():
+                self._pending[entry.document].append(entry)
+        has_written = False
+        for key, pending in self._pending.items():
+            if pending and (self._is_finishing or self._full_burst_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S):
+                self._store = self._store or self._open_store()
+                append(self._store, key, pending)
+                pending.clear()
+                self._full_burst_s[key] = max(self._full_burst_s[key], now_s()) + WRITE_INTERVAL_S
+                has_written = True
+        return has_written
+
+    def _disconnect(self) -> None:
+        store, self._store = self._store, None
+        if store:
+            store.close()
+
+    def _report(self, problem: Exception) -> None:
+        if (text := repr(problem)) != self._last_problem:
+            self._last_problem = text
+            self._warn(f"cannot record the history: {text}; the daemon continues")
+
+
+ABSENT_STATES = frozenset({"unknown", "fence"})
+
+
+class IncidentKeeper:
+    """Copies a node's traces when ``delay_s`` have passed since an incident, so that they show its end, too.
+
+    An incident is an outage of this node's LRM, or the loss of any node. A lost node copies its traces when it is back.
+    """
+
+    def __init__(self, node: str, own_trace: Path, delay_s: float) -> None:
+        self._home, self._delay_s = own_trace.parents[1], delay_s
+        # A new node is unknown at first, but was not lost.
+        self._states: Mapping[str, str] = {node: "online"} if os.access(own_trace, os.F_OK) else {}
+        self._revision = 0
+        self._is_due = False
+        self._copier = BackgroundTask(self._copy, "incident")
+
+    def observe(self, request: Request[Any], answer: object) -> None:
+        """Schedule a copy if the request shows an incident. Never waits, and raises nothing."""
+        if isinstance(request, EmitEvent) and request.event in OUTAGE_EVENTS:
+            self._schedule_copy()
+        elif isinstance(answer, Snapshot) and answer[STATUS].revision != self._revision:
+            self._revision, before = answer[STATUS].revision, self._states
+            with suppress(DocumentError):
+                self._states = status_summary_of(answer).nodes
+            lost = (node for node, state in self._states.items() if state in ABSENT_STATES)
+            if any(before.get(node, "unknown") not in ABSENT_STATES for node in lost):
+                self._schedule_copy()
+
+    def _schedule_copy(self) -> None:
+        self._is_due = True
+        self._copier.start()
+
+    def _copy(self) -> None:
+        """Copy the traces after the delay, and again if another incident has happened meanwhile."""
+        # A process of its own accesses the disk: see hacore.node.trace.trace_file.
+        while self._is_due:
+            self._is_due = False
+            time.sleep(self._delay_s)
+            command = [sys.executable, "-I", "-S", incident_files.__file__, str(self._home), str(time_of_day_s())]
+            subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)

@@ -1,0 +1,144 @@
+"""Watch a node and its services while the LRM's rounds continue: exits, health checks and node checks.
+
+The results affect only when and where a service should run. A notice of an exit is no evidence, because only a probe
+shows whether the service runs. So a missing or a false notice costs only time.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import threading
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from hacore.core.documents.checks import CheckResult, parse_check
+from hacore.core.evidence.health import Monitor
+from hacore.core.protocol.requests import CollectCheckResults, RunCheck
+from hacore.linux.clock import now_s
+from hacore.linux.procfs import open_pidfd
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
+from hacore.services.check_runner import run_check
+from hacore.services.execution import OperationThread, pause, raise_if_cancelled
+from hacore.services.execution.helper_process import Orphans
+
+
+class ExitWatcher:
+    """Waits in a thread for the main processes of services. ``notify`` gets the service, and must not block."""
+
+    def __init__(self, notify: Callable[[str], None]) -> None:
+        self._notify, self._lock = notify, threading.Lock()
+        self._poll: select.epoll | None = None
+        self._pidfds: dict[str, list[int]] = {}
+        """By watched service."""
+
+    def watch(self, sid: str, pids: Collection[int]) -> None:
+        """Give one notice when any of the processes has exited. Does nothing if the service is watched already.
+
+        Raises OSError, or RuntimeError if no thread can be started.
+        """
+        if sid in self._pidfds or not pids:
+            return
+        with self._lock:
+            pidfds = self._pidfds.setdefault(sid, [])
+            try:
+                for pid in pids:
+                    poll = self._poll = self._poll or self._start()
+                    pidfds.append(open_pidfd(pid))
+                    poll.register(pidfds[-1], select.EPOLLIN)
+            except ProcessLookupError:
+                self._give_notice(sid)
+            except (OSError, RuntimeError):  # otherwise the next call would take the service for watched
+                self._close(sid)
+                raise
+
+    def forget(self, sid: str) -> None:
+        """Stop watching the service."""
+        with self._lock:
+            self._close(sid)
+
+    def forget_all(self) -> None:
+        """Stop watching all services."""
+        for sid in [*self._pidfds]:
+            self.forget(sid)
+
+    def _start(self) -> select.epoll:
+        poll = select.epoll()
+        Task("exits", partial(self._run, poll)).start()
+        return poll
+
+    def _run(self, poll: select.epoll) -> None:
+        while True:
+            ready = {pidfd for pidfd, _ in poll.poll()}
+            with self._lock:
+                for sid in [sid for sid, pidfds in self._pidfds.items() if not ready.isdisjoint(pidfds)]:
+                    self._give_notice(sid)
+
+    def _give_notice(self, sid: str) -> None:
+        self._close(sid)
+        self._notify(sid)
+
+    def _close(self, sid: str) -> None:
+        for pidfd in self._pidfds.pop(sid, ()):
+            assert self._poll
+            with suppress(FileNotFoundError):  # its registration has failed
+                self._poll.unregister(pidfd)  # closing is not enough while a new child has a copy
+            os.close(pidfd)
+
+
+class HealthChecks:
+    """Runs health checks. ``notify`` gets each service whose health has changed, and must not block."""
+
+    def __init__(self, node: str, home: Path, notify: Callable[[str], None]) -> None:
+        # Commands are marked apart from those of workers, so that a kill does not wait for a check that hangs.
+        self._node, self._mark, self._notify = node, home / "health", notify
+        self._may_have_orphans = True
+
+    def run(self, monitor: Monitor) -> None:
+        """Repeat the check until it is cancelled."""
+        if self._may_have_orphans and monitor.counter.check.command:
+            self._may_have_orphans = False
+            BackgroundTask(Orphans(self._mark).end).start()
+        thread = OperationThread(self._mark, monitor.sid, partial(self._repeat, monitor))
+        monitor.cancel = thread.cancelled.set
+        thread.start()
+
+    def _repeat(self, monitor: Monitor) -> None:
+        variables = {"HACORE_SID": monitor.part or monitor.sid, "HACORE_NODE_NAME": self._node}
+        while True:
+            result = run_check(monitor.counter.check, variables)
+            raise_if_cancelled()
+            if monitor.record(result, now_s()):
+                self._notify(monitor.sid)
+            pause(monitor.counter.interval_s(now_s()))
+
+
+class _CheckRun(NamedTuple):
+    request: RunCheck
+    result: CheckResult
+
+
+class CheckRunner:
+    """Runs the checks of one node. ``wake`` is set when a run has ended that is awaited."""
+
+    def __init__(self, node: str, wake: threading.Event) -> None:
+        self._node = node
+        self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.is_awaited)
+
+    def start(self, request: RunCheck) -> None:
+        """See :class:`RunCheck`."""
+        self._tasks.start(f"check {request.name}", partial(self._run, request), partial(self._fail, request))
+
+    def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
+        """See :class:`CollectCheckResults`."""
+        return {request.name: (result.outcome, result.reason) for request, result in self._tasks.collect()}
+
+    def _run(self, request: RunCheck) -> _CheckRun:
+        check = parse_check(request.check, request.name)
+        return _CheckRun(request, run_check(check, {"HACORE_NODE_NAME": self._node}))
+
+    def _fail(self, request: RunCheck, problem: BaseException) -> _CheckRun:
+        return _CheckRun(request, CheckResult("unknown", type(problem).__name__))

@@ -1,0 +1,198 @@
+"""A machine joins as a node: it is identified and registered, and the timing of its daemons is chosen.
+
+The rules are in :mod:`hacore.core.manager.node_lifecycle`. :class:`NodeStore` binds the daemons' calls to the
+registration.
+
+This is the first program of a node's main process. It needs the store's driver and the documents, which take more
+memory than all of :mod:`hacore.node.runtime.supervisor`. So the process then executes that program.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from functools import cached_property
+from pathlib import Path
+
+from hacore.core.manager.commands import end_shutdown
+from hacore.core.manager.node_lifecycle import (
+    MachineBoot,
+    MachineRefusedError,
+    Registration,
+    TimingChange,
+    machine_key,
+    machine_of,
+    timing_key,
+)
+from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.file_locks import ProcessLock
+from hacore.linux.hardware import read_firmware_id, read_mac_addresses
+from hacore.node.config.directory import (
+    OPERATOR_TIMEOUT_S,
+    TIMING_VARIABLE,
+    read_documents,
+    require_readable_timing,
+    store_path,
+)
+from hacore.node.config.machine import ConfigError, WatchdogDevice, load_config, load_watchdog, open_store, state_path
+from hacore.node.config.store_backends import SqliteBackend
+from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
+from hacore.node.stores import Store, StoreError
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, is_trusted
+
+SYSFS = Path("/sys")
+MODPROBE_TIMEOUT_S = 10.0
+
+
+def identify_machine(directory: Path, node: str) -> MachineBoot:
+    """Return this machine as it would run the node. Raises ConfigError or PermissionError."""
+    # Containers share the boot id. They differ in their network, or in the file that excludes a second `hacore node`.
+    places = (Path("/proc/self/ns/net"), state_path(directory, node) / "node.lock")
+    instance = "/".join([boot_id(), *(str(path.stat().st_ino) for path in places if path.exists())])
+    hostname, resolved = socket.gethostname(), directory.resolve()
+    if isinstance(load_config(directory).store, SqliteBackend):  # one machine, whose nodes may move with their store
+        relative = os.path.relpath(resolved, store_path(directory).resolve().parent)
+        return MachineBoot(instance, hostname, "local", [], relative)
+    return MachineBoot(instance, hostname, read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(resolved))
+
+
+def try_to_register(directory: Path, registration: Registration) -> bool:
+    """Return whether the machine is registered now; otherwise this must be called again.
+
+    Raises MachineRefusedError, StoreError, ConfigError or TimingError.
+    """
+    try:
+        snapshot = require_readable_timing(read_documents(directory, ""))
+        request = registration.decide(snapshot, now_s())
+        return request is not None and _commit(directory, request)
+    except MachineRefusedError:
+        _commit(directory, registration.report_refusal(snapshot, time_of_day_s()))
+        raise
+    except StoreError:
+        registration.record_outage()
+        raise
+
+
+def _commit(directory: Path, request: Transact) -> bool:
+    if not request.writes:
+        return True
+    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+        answer = store.transact(request.checks, request.writes)
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"cannot write {', '.join(request.writes)}: {answer.reason}")
+    return isinstance(answer, Committed)
+
+
+class NodeStore:
+    """The store of a node's daemon: once another machine is registered, the daemon can neither write nor read."""
+
+    def __init__(self, store: Store, node: str, instance: str) -> None:
+        self._store, self._node, self.instance = store, node, instance
+        self._revision = -1
+        """The last revision of the registration that named no other machine; negative before the first read."""
+        self.is_replaced = False
+        """Whether the last read has shown another machine."""
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        key = machine_key(self._node)
+        answer = self._store.read(prefixes if key.startswith(prefixes) else (*prefixes, key))
+        if isinstance(answer, Snapshot):
+            registered = machine_of(answer, self._node)
+            self.is_replaced = registered is not None and registered.instance != self.instance
+            if self.is_replaced:
+                return Unavailable(f"{self._node} belongs to another machine: {registered}")
+            self._revision = answer[key].revision
+        return answer
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        if self._revision < 0 and isinstance(answer := self.read(()), Unavailable):
+            return answer
+        return self._store.transact({**checks, machine_key(self._node): self._revision}, writes)
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        return not self.is_replaced and self._store.has_changed(since, prefixes)
+
+    def close(self) -> None:
+        self._store.close()
+
+
+def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
+    """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
+    if configured.device != "auto":
+        return
+    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]
+    if not trusted:
+        with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
+            subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
+    is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
+    with suppress(OSError):  # a full disk must not prevent the start
+        if not (is_set_up_with_softdog or (home / HARDWARE_MARK).exists()):
+            (home / HARDWARE_MARK).touch(0o600)
+
+
+class JoiningSupervisor(NodeSupervisor):
+    """Starts no daemons, but handles signals and the logs of services while it waits for the store.
+
+    ``is_reload`` means that this process has run the node before. :meth:`run` also raises MachineRefusedError.
+    """
+
+    def __init__(self, directory: Path, node: str, *, is_reload: bool) -> None:
+        super().__init__(directory, node, state_path(directory, node))
+        self._is_reload, self._reported_problem = is_reload, ""
+        self.may_leave_services = is_reload
+
+    @cached_property
+    def _registration(self) -> Registration:
+        # It is created on first use, because the node's lock file is part of the machine's identity.
+        return Registration(self.node, identify_machine(self.directory, self.node), is_reload=self._is_reload)
+
+    def _start_daemons(self, lock: ProcessLock) -> None:
+        """Register the machine, choose the timing and execute the supervisor; after a failure, schedule a retry."""
+        # If the daemons read the timing themselves, the LRM's lock could be too short for the watchdog.
+        if self.is_shutting_down:  # they stop the frozen services, with the timing that they had before the reload
+            super()._start_daemons(lock)
+            return
+        registration = self._registration
+        try:
+            if try_to_register(self.directory, registration):
+                if not self._is_reload:
+                    self._end_cluster_shutdown()
+                self.environment[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
+                self.environment[INSTANCE_VARIABLE] = registration.machine.instance
+                provide_watchdog(load_watchdog(self.directory), self.home)
+                self._execute(lock, "--joined", str(lock.fd), str(self.home))
+            problem = f"checking that no other machine is running as {self.node}"
+        except (StoreError, ConfigError, TimingError) as error:
+            problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
+        if problem != self._reported_problem:
+            self._reported_problem = problem
+            print(problem, file=sys.stderr)
+        self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
+
+    def _end_cluster_shutdown(self) -> None:
+        """End a shutdown of the cluster. Raises StoreError, also if another node ends it at the same moment."""
+        if request := end_shutdown(read_documents(self.directory, "")):
+            with closing(open_store(self.directory, OPERATOR_TIMEOUT_S)) as store:
+                if not isinstance(store.transact(request.checks, request.writes), Committed):
+                    raise StoreError("the end of the cluster's shutdown is not recorded yet")
+
+
+def choose_timing(directory: Path, node: str) -> Timing:
+    """Return the timing for the node's daemons, once it is recorded. Raises StoreError, ConfigError or TimingError."""
+    snapshot = require_readable_timing(read_documents(directory, ""))
+    change = TimingChange(snapshot)
+    timing = change.next_timing(node)
+    if timing != change.in_use.get(node):
+        with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+            answer = store.transact({}, {timing_key(node): timing.settings()})
+        if isinstance(answer, Unavailable):
+            raise StoreError(f"cannot record the timing of {node}: {answer.reason}")
+    return timing

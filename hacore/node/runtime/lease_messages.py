@@ -1,0 +1,294 @@
+"""Lease extension on real nodes: the LRM's and the CRM's ends of the messages, and pings for operators' commands.
+
+These classes only carry messages; the tables decide. Threads receive the messages, so no round waits for the network.
+The store has where the CRMs listen, and the key that authenticates the messages:
+
+    peers/key          a random key; the first CRM creates it, and creates a new one if it is deleted
+    peers/node/NODE    the addresses and the port of a node's CRM, written by that CRM
+
+Both are needed while the store is unavailable. So each CRM keeps a copy in a file, for its next process run. A second
+copy has only the key for pings, for operators' commands and for monitors without privileges.
+"""
+
+from __future__ import annotations
+
+import secrets
+import select
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+import msgspec
+
+from hacore.core.documents.schema import MEMBERS, PEERS, SECRET_KEY, dump
+from hacore.core.protocol.requests import (
+    AskPeers,
+    CollectAgreements,
+    CollectLeaseRequests,
+    Handlers,
+    LeaseMessage,
+    SendAgreement,
+    Snapshot,
+)
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory, replace_file, replace_private
+from hacore.linux.peer_socket import Endpoint, PeerKeys, PeerMessage, PeerSocket, find_addresses
+from hacore.linux.tasks import BackgroundTask, BackgroundWriter, Task
+from hacore.node.config.machine import Config
+from hacore.node.stores import StoreError
+
+if TYPE_CHECKING:
+    from hacore.node.runtime.joining import NodeStore
+
+COPY_NAME = "peers.json"
+MONITOR_DIRECTORY = "monitor"
+NO_KEYS = PeerKeys("", "")
+LOOPBACK = "127.0.0.1"
+MAX_ADDRESSES = 16
+"""How many addresses of a node are used. Each request is sent to all of them."""
+
+
+def listener_key(node: str) -> str:
+    return f"{PEERS}node/{node}"
+
+
+class Listener(msgspec.Struct, frozen=True):
+    """Where a CRM listens."""
+
+    addresses: Annotated[list[str], msgspec.Meta(max_length=MAX_ADDRESSES)]
+    port: Annotated[int, msgspec.Meta(gt=0, lt=65536)]
+
+
+class _Secret(msgspec.Struct):
+    secret: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+class PeerDirectory(msgspec.Struct, frozen=True):
+    """The keys, and the listeners by node."""
+
+    keys: PeerKeys = NO_KEYS
+    listeners: dict[str, Listener] = {}
+
+    @classmethod
+    def of(cls, snapshot: Snapshot) -> PeerDirectory:
+        """Return the directory in a snapshot, without invalid documents and former members."""
+        secret, listeners, members = "", {}, snapshot[MEMBERS].value
+        with suppress(msgspec.ValidationError):
+            secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret).secret
+        for key, document in snapshot.documents.items():
+            node = key.removeprefix(listener_key(""))
+            if node != key and (not isinstance(members, list) or node in members):
+                with suppress(msgspec.ValidationError):
+                    listeners[node] = msgspec.convert(document.value, Listener)
+        return cls(PeerKeys.derive(secret), listeners)
+
+    @classmethod
+    def load(cls, home: Path) -> PeerDirectory:
+        """Return the copy in a node's state directory, or in its MONITOR_DIRECTORY; empty if it cannot be read."""
+        try:
+            return msgspec.json.decode((home / COPY_NAME).read_bytes(), type=cls)
+        except (OSError, ValueError, msgspec.DecodeError):
+            return cls()
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes are on one machine."""
+        return all(listener.addresses == [LOOPBACK] for listener in self.listeners.values())
+
+    def for_pings(self) -> PeerDirectory:
+        """Return the directory without the key for leases."""
+        return PeerDirectory(self.keys._replace(lease=""), self.listeners)
+
+    def save(self, home: Path) -> None:
+        """Replace both copies. Raises OSError."""
+        replace_private(home / COPY_NAME, msgspec.json.encode(self))
+        make_private_directory(home / MONITOR_DIRECTORY)
+        replace_file(home / MONITOR_DIRECTORY / COPY_NAME, msgspec.json.encode(self.for_pings()), 0o640)
+
+    def find_endpoints(self, node: str, sender: str) -> list[Endpoint]:
+        """Return where ``sender`` may reach the CRM of ``node``. A node reaches itself even without a network."""
+        listener = self.listeners.get(node)
+        if listener is None:
+            return []
+        addresses = [LOOPBACK] if node == sender else listener.addresses
+        return [(address, listener.port) for address in addresses]
+
+
+PUBLISH_INTERVAL_S = 2.0
+"""How often a CRM compares its addresses with the published ones."""
+PING_TIMEOUT_S = 0.5
+REQUESTED_ROUND_INTERVAL_S = 0.2
+"""Pings wake a CRM at most this often, because monitors without privileges can send them, and they can be replayed."""
+
+
+def _listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
+    """Listen on the port that firewalls know, or else where the last process run did, or else on any port."""
+    choices = [last_port] if config.is_local else [port, last_port]
+    for choice in filter(None, choices):
+        with suppress(OSError):
+            return PeerSocket(get_keys, choice, is_local=config.is_local)
+    return PeerSocket(get_keys, is_local=config.is_local)
+
+
+def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMessage, Endpoint], None]) -> None:
+    """Pass on the authentic messages for ``node``. Others arrive, too: nodes may share addresses, such as Docker's."""
+
+    def receive() -> None:
+        while True:
+            if (received := socket.receive()) and received[0].receiver == node:
+                handle(*received)
+
+    Task("peers", receive).start()
+
+
+class LeaseClient:
+    """Sends an LRM's requests, and collects the agreements."""
+
+    def __init__(self, node: str, config: Config) -> None:
+        self._node, self._directory = node, PeerDirectory()
+        self._nonce, self._sequence = secrets.token_hex(16), count(1)
+        self._agreements: dict[str, int] = {}
+        self._lock = threading.Lock()
+        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port + 1)
+        self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
+        _receive_in_thread(self._socket, node, self._on_message)
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Take the key and the addresses from documents that the daemon has read."""
+        self._directory = PeerDirectory.of(snapshot)
+
+    def ask(self, request: AskPeers) -> None:
+        for peer in request.peers:
+            for endpoint in self._directory.find_endpoints(peer, self._node):
+                message = PeerMessage("ask", self._node, peer, self._nonce, request.number, next(self._sequence))
+                self._socket.send(message, endpoint)
+
+    def collect(self, _: CollectAgreements) -> tuple[LeaseMessage, ...]:
+        with self._lock:
+            agreements, self._agreements = self._agreements, {}
+        return tuple(LeaseMessage(node, number) for node, number in agreements.items())
+
+    def _on_message(self, message: PeerMessage, _: Endpoint) -> None:
+        if message.kind == "agree" and message.nonce == self._nonce:
+            with self._lock:
+                self._agreements[message.sender] = max(message.number, self._agreements.get(message.sender, 0))
+
+
+class _Request(NamedTuple):
+    message: PeerMessage
+    sources: set[Endpoint]
+    """The agreement takes every path on which the request has arrived."""
+
+
+class LeaseServer:
+    """Receives requests for a CRM, and publishes where. ``wake`` is set when a request has arrived.
+
+    An agreement is reported to operators for ``watchdog_s``.
+    """
+
+    def __init__(
+        self, node: str, config: Config, home: Path, store: NodeStore, *, wake: threading.Event, watchdog_s: float
+    ) -> None:
+        self._node, self._config, self._home, self._store = node, config, home, store
+        self._wake, self._watchdog_s = wake, watchdog_s
+        self._directory = PeerDirectory.load(home)
+        self._arrived: dict[str, _Request] = {}
+        self._collected: dict[str, _Request] = {}
+        self._sequences: dict[str, int] = {}
+        """By nonce: the sequence of the newest request."""
+        self._agreed_s: dict[str, float] = {}
+        self._next_requested_round_s = 0.0
+        self._snapshot = Snapshot({}, 0)
+        self._lock = threading.Lock()
+        self._disk_writer = BackgroundWriter()
+        self._publisher = BackgroundTask(self._publish, "listener")
+        last = self._directory.listeners.get(node)
+        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
+        self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
+        _receive_in_thread(self._socket, node, self._on_message)
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Take the key from documents that the daemon has read, and publish what they lack, in the background."""
+        if (directory := PeerDirectory.of(snapshot)) != self._directory:
+            self._directory = directory
+            self._disk_writer.submit(partial(directory.save, self._home))
+        self._snapshot = snapshot
+        self._publisher.start_if_due(PUBLISH_INTERVAL_S)
+
+    def _publish(self) -> None:
+        snapshot = self._snapshot
+        addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
+        documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
+        if not PeerDirectory.of(snapshot).keys.lease:
+            documents[SECRET_KEY] = {"secret": secrets.token_hex(32)}
+        for key, value in documents.items():
+            if value != snapshot[key].value:
+                with suppress(StoreError):  # the daemon's own calls report it
+                    self._store.transact({key: snapshot[key].revision}, {key: value})
+
+    def collect(self, _: CollectLeaseRequests) -> tuple[LeaseMessage, ...]:
+        with self._lock:
+            self._collected, self._arrived = self._arrived, {}
+        return tuple(LeaseMessage(node, request.message.number) for node, request in self._collected.items())
+
+    def agree(self, request: SendAgreement) -> None:
+        asked, sources = self._collected[request.peer]
+        self._agreed_s = {**self._agreed_s, request.peer: now_s()}
+        for source in sources:
+            self._socket.send(PeerMessage("agree", self._node, request.peer, asked.nonce, request.number), source)
+
+    def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
+        if self._store.is_replaced:  # no lease is extended without the node's own CRM, so its services end, too
+            return
+        if message.kind == "ping":
+            if message.wants_round and now_s() >= self._next_requested_round_s:
+                self._next_requested_round_s = now_s() + REQUESTED_ROUND_INTERVAL_S
+                self._wake.set()
+            extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
+            pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)
+            self._socket.send(pong, source)
+        elif message.kind == "ask" and message.sequence > self._sequences.get(message.nonce, 0):
+            self._sequences[message.nonce] = message.sequence
+            with self._lock:
+                earlier = self._arrived.get(message.sender)
+                self._arrived[message.sender] = _Request(message, {source, *(earlier.sources if earlier else ())})
+            self._wake.set()
+
+
+class PeerReport(NamedTuple):
+    """What a ping has shown about a node's CRM."""
+
+    addresses: list[str]
+    """The addresses at which it has answered."""
+    extended: set[str]
+    """The nodes whose leases it is extending."""
+
+
+def request_round(directory: PeerDirectory, config: Config, node: str) -> None:
+    """Ask the CRM of a node to begin its next round now. The request may be lost or ignored. Raises OSError."""
+    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
+        for endpoint in directory.find_endpoints(node, config.node):
+            socket.send(PeerMessage("ping", "", node, "", 0, wants_round=True), endpoint)
+
+
+def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerReport]:
+    """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
+    reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}
+    waiting = dict(
+        enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, own_node))
+    )
+    nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
+    with closing(PeerSocket(lambda: directory.keys, is_local=directory.is_local)) as socket:
+        for number, (node, endpoint) in waiting.items():
+            socket.send(PeerMessage("ping", "", node, nonce, number), endpoint)
+        while waiting and (left_s := until_s - now_s()) > 0 and select.select([socket], [], [], left_s)[0]:
+            pong, _ = socket.receive() or (None, None)
+            if pong and (pong.kind, pong.nonce) == ("pong", nonce) and pong.number in waiting:
+                node, (address, _) = waiting.pop(pong.number)
+                reports[node].addresses.append(address)
+                reports[node].extended.update(pong.extended)
+    return reports

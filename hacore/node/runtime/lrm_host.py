@@ -1,0 +1,140 @@
+"""The LRM's process on a real node: its watchdog, workers, searches and reports, and the kill of its services."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.protocol.requests import (
+    HANG_NOTICE,
+    STATE_DISK,
+    CloseWatchdog,
+    CollectCheckResults,
+    CollectOutcomes,
+    EndOrphans,
+    FindCopies,
+    FindResetReasons,
+    FindServices,
+    KeepAlive,
+    KillServices,
+    ListStarted,
+    OpenWatchdog,
+    Outcome,
+    Read,
+    ResumeWatchdog,
+    RowsDecided,
+    RunCheck,
+    Sleep,
+    Snapshot,
+    Spawn,
+    StopCopy,
+    run_requests,
+)
+from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.collectors import (
+    AuthorityCollector,
+    Collector,
+    DiskCollector,
+    DrillCollector,
+    LoadCollector,
+    PrerequisiteCollector,
+    ReportPublisher,
+    SoftdogCollector,
+)
+from hacore.node.reports.monitoring import CheckRunner
+from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
+from hacore.node.runtime.lease_messages import LeaseClient
+from hacore.node.runtime.replica_keeper import ReplicaKeeper
+from hacore.node.runtime.service_killer import ContainmentCollector, ServiceKiller
+from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.node.runtime.workers import Workers
+from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
+
+
+def run_lrm(directory: Path, node: str, init_pid: int = 0) -> None:
+    """Run a node's LRM until it exits. It dies with ``init_pid``, unless that is 0."""
+    with become_daemon("lrm", directory, node, init_pid) as timing:
+        LrmHost(Lrm(node, timing), directory, init_pid).run()
+
+
+class LrmHost(DaemonHost[Lrm]):
+    """Runs an LRM on real devices."""
+
+    def __init__(self, lrm: Lrm, directory: Path, init_pid: int) -> None:
+        super().__init__(lrm, directory, init_pid, DaemonObserver(lrm.node))
+        node, timing, home = lrm.node, lrm.timing, self.home
+        self.watchdog = WatchdogClient(home / "mux.sock", timing.call_timeout_s)
+        self.peers = LeaseClient(node, self.config)
+        replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
+        self.workers = Workers(
+            node, home, self.trace, self.emit, self.check_sleep, require_current=replicas.require_current
+        )
+        killer = ServiceKiller(self.workers)
+        service_finder = ServiceFinder(self.workers, self.wake)
+        copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
+        checks = CheckRunner(node, self.wake)
+        self.disk = DiskCollector(home)
+        self.drills = DrillCollector(home)
+        collectors: list[Collector[Any]] = [
+            self.disk,
+            self.drills,
+            ContainmentCollector(killer.examiner),
+            LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
+            replicas,
+            PrerequisiteCollector(home),
+            SoftdogCollector(home, self.config.watchdog.device),
+            AuthorityCollector(directory, self.config.store),
+        ]
+        self.publishers = [ReportPublisher(collector, self.connect, self.warn) for collector in collectors]
+        self.handlers |= self.peers.handlers
+        self.handlers |= {
+            OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
+            ResumeWatchdog: lambda _: self.watchdog.resume(),
+            KeepAlive: lambda request: self.watchdog.keepalive(request.deadline_s),
+            CloseWatchdog: lambda _: self.watchdog.close(),
+            Spawn: self.workers.spawn,
+            CollectOutcomes: self._collect_outcomes,
+            ListStarted: lambda _: self.workers.started.list_started(),
+            FindResetReasons: killer.find_reset_reasons,
+            KillServices: killer.kill,
+            EndOrphans: killer.end_orphans,
+            FindServices: service_finder.find,
+            FindCopies: copy_finder.find,
+            StopCopy: copy_finder.stop,
+            RowsDecided: lambda _: None,
+            RunCheck: checks.start,
+            CollectCheckResults: checks.collect_results,
+        }
+
+    def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome, ...]:
+        hanging = self.workers.list_hanging()
+        if self.disk.is_hanging:
+            hanging.append(STATE_DISK)
+        return (*self.workers.collect_outcomes(request), *(Outcome("", subject, HANG_NOTICE) for subject in hanging))
+
+    def observe_documents(self, _request: Read, snapshot: Snapshot) -> None:
+        self.peers.observe(snapshot)
+        self.drills.observe(snapshot)
+
+    def run_round(self) -> Sleep | None:
+        """Run one round. While it guards services, the LRM continues after an unexpected exception.
+
+        If it exited, the watchdog would reset the node, and the LRMs of all nodes may meet the same exception. An LRM
+        that guards nothing exits instead, and starts afresh.
+        """
+        try:
+            return super().run_round()
+        except Exception as problem:
+            if not self.watchdog.is_open:
+                raise
+            return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace.write_request)
+
+    def follow_round(self) -> None:
+        if self.daemon.quorate:
+            self.workers.follow(self.daemon.duties)
+            for publisher in self.publishers:
+                publisher.observe(self.daemon.duties)
+
+    def has_news(self, sleep: Sleep) -> bool:
+        return any(map(sleep.is_ended_by, self.workers.peek_outcomes())) or super().has_news(sleep)

@@ -1,0 +1,199 @@
+"""The watchdog multiplexer's process on a real node.
+
+If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
+CPU or memory (:mod:`hacore.linux.own_process`), not for the disk of its trace (:mod:`hacore.node.trace.recorder`), and
+not for the reader of its output (:mod:`hacore.linux.tasks`). Only this loop feeds systemd's own watchdog.
+"""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import (
+    Clock,
+    CloseHardware,
+    EmitEvent,
+    FeedHardware,
+    Handlers,
+    OpenHardware,
+    Receive,
+    Reply,
+    Request,
+    RowFired,
+    SaveDeadlines,
+    ShortenTimeout,
+    run_requests,
+)
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory
+from hacore.linux.file_locks import ProcessLock
+from hacore.linux.own_process import SurvivingRecord, SystemdNotifier, protect_process
+from hacore.linux.procfs import die_with_parent
+from hacore.linux.tasks import BackgroundWriter
+from hacore.node.config.directory import read_timing
+from hacore.node.config.machine import load_watchdog, state_path
+from hacore.node.history.event_types import ERROR, INFO, WARNING
+from hacore.node.reports.log import Log
+from hacore.node.runtime.supervisor import wait_until_needed
+from hacore.node.trace.format import is_routine
+from hacore.node.trace.recorder import Trace
+from hacore.node.watchdogs import HardwareWatchdog
+from hacore.node.watchdogs.multiplexer_socket import MultiplexerRecord, WatchdogServer
+
+STACK_BYTES = 512 * 1024
+"""The stack of each further thread. Locked memory is resident even if it is never used, and the default is 8 MiB."""
+
+
+class _FilteredTrace(Trace):
+    """Omits routine requests."""
+
+    def write_request(self, request: Request[Any], answer: object) -> None:
+        if not is_routine(request, answer):
+            super().write_request(request, answer)
+
+
+class _Hardware:
+    """The hardware watchdog, open or closed. ``open_watchdog`` opens it.
+
+    ``record`` keeps it open even if this process is killed. Otherwise the kernel would feed it then.
+    """
+
+    def __init__(self, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord, log: Log) -> None:
+        self._open_watchdog, self._record, self._log = open_watchdog, record, log
+        self._last_message = ""
+        self.device: HardwareWatchdog | None = None
+        self._timeout_s: float | None = None
+        """The timeout that the device has; None if it is unknown."""
+
+    def open(self, timing: Timing) -> bool:
+        self._timeout_s = timing.hardware_s
+        try:
+            self.device = self._open_watchdog()
+            for timeout_s in (timing.long_hardware_s, timing.hardware_s):  # a later refusal would reset the node
+                self._set_timeout(self.device, timeout_s)
+        except OSError as problem:
+            with suppress(OSError):
+                self.close()
+            self._log_once(f"cannot open the watchdog {problem.filename}: {problem.strerror}", ERROR)
+            return False
+        self._log_once(f"the watchdog is {self.device.description}", INFO)
+        return True
+
+    def feed(self, timeout_s: float) -> None:
+        if self.device:
+            with suppress(OSError):  # it then resets the node, which is the safe outcome
+                if not self._set_timeout(self.device, timeout_s):
+                    self.device.feed()
+
+    def _set_timeout(self, device: HardwareWatchdog, timeout_s: float) -> bool:
+        """Set the timeout unless the device has it, and return whether that has fed the device."""
+        if timeout_s == self._timeout_s:
+            return False
+        self._timeout_s = None
+        device.set_timeout(timeout_s)
+        self._timeout_s = timeout_s
+        return True
+
+    def save(self, timing: Timing, deadlines: Mapping[int, float], connections: Mapping[int, int]) -> None:
+        """Save what the next multiplexer needs to continue with these clients."""
+        if self.device:
+            try:
+                self._record.write(timing, deadlines, connections, self.device)
+            except OSError as problem:
+                self._log_once(f"if it is killed, this machine is reset: cannot save its state: {problem}", WARNING)
+
+    def shorten_timeout(self) -> None:
+        if self.device:
+            with suppress(OSError):  # the old timeout continues
+                self.device.shorten_timeout()
+
+    def close(self) -> None:
+        if self.device:
+            self._record.clear()
+            device, self.device = self.device, None
+            device.close()
+
+    def _log_once(self, message: str, level: int) -> None:
+        """Log a message unless it repeats the last one: an LRM tries to open the watchdog every second."""
+        if message != self._last_message:
+            self._last_message = message
+            self._log.log(message, level)
+
+
+def run_watchdog_mux(
+    directory: Path, node: str, init_pid: int = 0, *, descriptors: tuple[int, int] | None = None, is_spare: bool = False
+) -> None:
+    """Run the node's multiplexer until SIGTERM, which stops it only while no client is registered.
+
+    It dies with ``init_pid``, unless that is 0. ``descriptors`` are those of the record that the parent keeps. A spare
+    first waits until it is needed. By then pip may be replacing the files, so nothing may be imported from here on.
+    """
+    if is_spare and not wait_until_needed():
+        return
+    if init_pid:
+        die_with_parent(init_pid)
+    threading.stack_size(STACK_BYTES)
+    home = state_path(directory, node)
+    make_private_directory(home)
+    record = MultiplexerRecord(SurvivingRecord.inherit(descriptors) if descriptors else SurvivingRecord.create())
+    # With clients left, the watchdog must be fed soon, and the store may not answer in time.
+    timing = record.left.timing if record.left else read_timing(directory)
+    with ProcessLock(home / "watchdog.lock"):
+        watchdog = load_watchdog(directory)
+        _serve_clients(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), record)
+
+
+def _serve_clients(
+    home: Path, node: str, timing: Timing, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord
+) -> None:
+    """Run the multiplexer's loop. If a killed multiplexer has left clients in ``record``, it continues with them.
+
+    ``open_watchdog`` opens the hardware watchdog with the timeout ``timing.hardware_s``, or raises OSError.
+    """
+    warnings = list(protect_process())
+    background, systemd = BackgroundWriter(), SystemdNotifier()
+    log = Log("watchdog", background)
+    for warning in warnings:
+        log.log(f"the watchdog multiplexer runs {warning}", WARNING)
+    hardware = _Hardware(open_watchdog, record, log)
+    deadlines, connections, hardware.device = record.left[1:] if record.left else ({}, {}, None)
+    server = WatchdogServer(home / "mux.sock", {number: connections.get(number) for number in deadlines})
+    stop_signals: list[int] = []
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1):
+        signal.signal(number, lambda number, _: stop_signals.append(number))
+    mux = WatchdogMux(timing, deadlines)
+    trace = _FilteredTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
+    trace.write_start(timing)
+
+    def emit(event: EmitEvent) -> None:
+        log.log_event(event)
+        systemd.notify(STATUS=f"The watchdog is {mux.public_state}.")
+
+    handlers: Handlers = {
+        Clock: lambda _: now_s(),
+        Receive: lambda request: server.receive(request.until_s),
+        Reply: lambda request: server.reply(request.client, request.answer),
+        SaveDeadlines: lambda request: hardware.save(timing, request.deadlines, server.connections),
+        OpenHardware: lambda _: hardware.open(timing),
+        FeedHardware: lambda request: hardware.feed(request.timeout_s),
+        ShortenTimeout: lambda _: hardware.shorten_timeout(),
+        CloseHardware: lambda _: hardware.close(),
+        RowFired: lambda _: None,
+        EmitEvent: emit,
+    }
+    systemd.notify(READY=1, STATUS="The watchdog is closed.")
+    while not mux.is_finished and not (stop_signals and not mux.deadlines):
+        run_requests(mux.run_round(), handlers, trace.write_request)
+        systemd.feed_watchdog()
+    while mux.is_finished:
+        signal.pause()
+    server.close()
+    trace.close()
+    background.finish()

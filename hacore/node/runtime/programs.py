@@ -1,0 +1,69 @@
+"""The command lines with which a node starts its own processes, after ``python -m hacore``.
+
+    -C DIR node NAME --joined LOCK HOME
+    -C DIR daemon crm|lrm NAME [--init PID]
+    -C DIR daemon watchdog NAME [--init PID] [--record FD FD] [--spare]
+
+These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
+During an update or a rollback, the main process of one version starts the daemons of another: do not change the lines.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+
+from hacore.core.errors import HacoreError
+
+PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
+"""The modules of this package that the processes run."""
+
+
+def import_without_gc(name: str) -> ModuleType:
+    """Import the main module of a process, and exempt all objects that exist then from garbage collection.
+
+    Classes and functions last until the process ends, so a search for garbage among them only costs time.
+    """
+    if name in sys.modules or not gc.isenabled():
+        return import_module(name)
+    gc.disable()
+    try:
+        return import_module(name)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def load_program(name: str) -> ModuleType:
+    """Import one of :data:`PROGRAMS`."""
+    return import_module(f"hacore.node.runtime.{name}")
+
+
+def run_program(words: list[str]) -> bool:
+    """Run the process that the words describe, until it ends; False if they describe none. Exits after an error."""
+    try:
+        match words:
+            case ["-C", directory, "node", node, "--joined", lock, home]:
+                load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
+            case ["-C", directory, "daemon", "crm", node, *options]:
+                load_program("crm_host").run_crm(Path(directory), node, *_read_numbers(options, "--init", 1))
+            case ["-C", directory, "daemon", "lrm", node, *options]:
+                load_program("lrm_host").run_lrm(Path(directory), node, *_read_numbers(options, "--init", 1))
+            case ["-C", directory, "daemon", "watchdog", node, *options]:
+                init, record = _read_numbers(options, "--init", 1), _read_numbers(options, "--record", 2)
+                run = load_program("multiplexer_host").run_watchdog_mux
+                run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
+            case _:
+                return False
+    except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback
+        sys.exit(f"hacore: {problem}")
+    except KeyboardInterrupt:  # from the terminal of `hacore node`
+        sys.exit(1)
+    return True
+
+
+def _read_numbers(options: list[str], name: str, count: int) -> tuple[int, ...]:
+    return tuple(map(int, options[options.index(name) + 1 :][:count])) if name in options else ()

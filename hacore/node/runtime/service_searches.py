@@ -1,0 +1,138 @@
+"""Search this node for services of other nodes: for new ones before they start, and for second copies of the others.
+
+A service may have been left running when it was removed, or started by hand or by systemd. Each search runs in a thread
+of its own, while the LRM's rounds continue. The two kinds draw opposite conclusions from an error: a new service may
+run here, so it does not start; but a copy counts only with evidence, because it is stopped.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.evidence.verdicts import UNKNOWN, judge
+from hacore.core.operations.driver import Part
+from hacore.core.operations.searches import CopySearch, is_present, shows_copy
+from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
+from hacore.linux.tasks import TaskRunner
+from hacore.node.reports.collectors import make_problem
+from hacore.node.runtime.workers import Workers
+from hacore.services import ServiceError, create_driver
+from hacore.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
+
+
+class ServiceFinder:
+    """Answers :class:`FindServices`. ``wake`` is set when a search has ended."""
+
+    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+        self._workers = workers
+        self._tasks = TaskRunner[Outcome](wake)
+
+    def find(self, request: FindServices) -> tuple[Outcome, ...]:
+        """See :class:`FindServices`. A search that is in progress is not started again."""
+        for job in request.jobs:
+            name = f"find {job.request_id}"
+            if not self._tasks.is_pending(name):
+                self._tasks.start(name, partial(self._search, job), partial(self._fail, job))
+        return self._tasks.collect()
+
+    def _search(self, job: Job) -> Outcome:
+        code = "running" if is_present(self._workers, job, self._workers.list_jobs()) else "absent"
+        return Outcome(job.request_id, job.sid, code)
+
+    def _fail(self, job: Job, problem: BaseException) -> Outcome:
+        # Whatever the problem is, the service may run.
+        self._workers.report_problem(job.sid, problem)
+        return Outcome(job.request_id, job.sid, "unknown", problem=make_problem(problem))
+
+
+CANCEL_POLL_S = 0.1
+ENGINE_TIMEOUT_S = 120.0
+NO_NODE = "_none"
+"""Stands for a node that has never started anything."""
+
+
+class CopyFinder(CopySearch):
+    """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome.
+
+    ``shares_machine``: other nodes run on this machine, as in a local cluster.
+    """
+
+    def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
+        super().__init__(workers)
+        self.workers, self.shares_machine = workers, shares_machine
+        self._turns = threading.Semaphore(MAX_PROBES)
+        # Other outcomes wait for the next round, because each further round would write to the store.
+        self._tasks = TaskRunner[Outcome](wake, lambda outcome: outcome.code not in {"absent", "unknown"})
+
+    def find(self, request: FindCopies) -> tuple[Outcome, ...]:
+        """See :class:`FindCopies`."""
+        for job in request.jobs:
+            if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
+                self.forget(job.sid)
+            self._begin(job, partial(self._search, job, request.own), "unknown")
+        return self._tasks.collect()
+
+    def stop(self, request: StopCopy) -> None:
+        """See :class:`StopCopy`."""
+        self._begin(request.job, partial(self._stop, request.job, request.own), "stuck")
+
+    def _begin(self, job: Job, operate: Callable[[], str], failure_code: str) -> None:
+        """Start an operation that returns the code of its outcome, in a thread that a worker or a kill can cancel."""
+
+        def work() -> Outcome:
+            code = operate()
+            members = tuple(sorted(self._found[job.sid] - {job.sid}))
+            return Outcome(job.request_id, job.sid, code, copied_members=members)
+
+        def fail(error: BaseException) -> Outcome:
+            problem = None if isinstance(error, CancelledError) else make_problem(error)
+            return Outcome(job.request_id, job.sid, failure_code, problem=problem)
+
+        thread = self._tasks.start_as(partial(OperationThread, self.workers.home), job.sid, work, fail)
+        if thread.has_started:
+            self.workers.copy_threads[job.sid] = thread
+
+    def _search(self, job: Job, own: Sequence[Job]) -> str:
+        while not self._turns.acquire(timeout=CANCEL_POLL_S):
+            raise_if_cancelled()
+        try:
+            raise_if_cancelled()
+            return "running" if self.list_copies(job, own) else "absent"
+        finally:
+            self._turns.release()
+
+    def _stop(self, job: Job, own: Sequence[Job]) -> str:
+        self.stop_copies(job, own)
+        return "success"
+
+    def was_revived(self, job: Job, part: Part) -> bool:
+        # A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
+        with suppress(ServiceError):
+            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(part))
+        return False
+
+    def stop_revived(self, part: Part) -> None:
+        for command in self._list_stop_commands(part):
+            helper_process.run(part.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
+
+    def _list_stop_commands(self, part: Part) -> Sequence[Sequence[str]]:
+        """Return the commands that stop what another starter has started."""
+        # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
+        with suppress(ServiceError):
+            if not self.shares_machine:
+                return self.workers.get_driver(part.sid).check_starters(*part).stop_commands
+        return ()
+
+    def is_shared(self, part: Part) -> bool:
+        """Whether any node on this machine would find the same instance, as with a unit or an address."""
+        if not self.shares_machine:
+            return False
+        stranger = create_driver(part.sid, self.workers.home / NO_NODE, NO_NODE)
+        seen = judge(part.sid, stranger.glance(*part))
+        if seen.is_present or seen.works.answer is UNKNOWN:  # in doubt, it is the instance of another node
+            return True
+        return not shows_copy(self.workers.get_driver(part.sid), part)  # it may just have ended

@@ -1,0 +1,279 @@
+"""Calls to an etcd cluster, over the JSON gateway of its members (``/v3/...``, HTTP/1.1).
+
+An etcd member on this machine is asked first. If one fails, the next one is used. Within one call that
+happens only if it is safe: a request that may have been received is sent again only if the caller has marked it as
+idempotent. An etcd member that has failed is asked last, until it has answered a probe in the background quickly.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Any
+
+from hacore.core.protocol.durations import CallTimeout
+from hacore.linux.clock import now_s
+from hacore.linux.tasks import BackgroundTask
+from hacore.node.stores import StoreError
+from hacore.node.stores.etcd_connection import (
+    ConnectionPool,
+    EtcdConnection,
+    EtcdEndpoint,
+    Message,
+    NoAnswerError,
+    TlsFiles,
+    as_no_answer,
+)
+
+TRANSACTION_PATH = "/v3/kv/txn"
+UNAUTHENTICATED = 401
+PROBE_INTERVAL_S = 1.0
+PROBE_TIMEOUT_S = 3.0
+LOGIN_TIMEOUT_S = 10.0
+"""How long a login may take, in the background."""
+
+_TRANSIENT_CODES = {1, 2, 4, 10, 13, 14}
+"""The gRPC codes of transient errors, after which the request may have been carried out: cancelled, unknown, deadline
+exceeded, aborted, internal, unavailable. With any other code it was rejected, and nothing has changed, except
+for ``_NO_SPACE``."""
+
+_NO_SPACE = "space exceeded"
+"""A part of the error at etcd's quota. The write may have been carried out nevertheless:
+findings/etcd-applies-writes-that-it-rejects-for-quota.sh."""
+
+_LEARNER = "not supported for learner"
+"""A part of the error with which an etcd member that does not vote yet refuses a request, before it is carried out."""
+
+_ADVICE = {
+    "too large": "raise --max-request-bytes on all members",
+    "larger than max": "raise --max-request-bytes on all members",
+    "too many operations": "raise --max-txn-ops on all members",
+    _NO_SPACE: "compact and defragment it, raise --quota-backend-bytes, then `etcdctl alarm disarm`",
+    "user name is empty": "it requires authentication: set user and password_file",
+    "authentication is not enabled": "remove user and password_file, or run `etcdctl auth enable`",
+    "authentication failed": "check user and password_file",
+    "permission denied": "set user and password_file, and let that user read and write below the prefix: "
+    "`etcdctl role grant-permission ROLE --prefix=true readwrite PREFIX`",
+}
+"""How an operator can fix an error, by a part of etcd's message."""
+
+
+class Gateway:
+    """Sends requests to whichever member of an etcd cluster answers. Its methods may be called from any thread.
+
+    ``login`` is a user and a password, or None. ``probe`` is a transaction that writes nothing, and that only an etcd
+    member of the quorum answers. With ``adaptive``, calls have its timeout instead of ``timeout_s``.
+    """
+
+    def __init__(
+        self,
+        urls: tuple[str, ...],
+        timeout_s: float,
+        *,
+        tls: TlsFiles | None,
+        login: tuple[str, str] | None,
+        probe: Message,
+        adaptive: CallTimeout | None,
+    ) -> None:
+        """Raises ValueError for an invalid endpoint."""
+        self.endpoints = [EtcdEndpoint(url) for url in urls]
+        self.timeout_s = timeout_s
+        self._tls, self._login, self._adaptive = tls, login, adaptive
+        self._token = ""
+        self._pools = {endpoint: ConnectionPool(endpoint, tls) for endpoint in self.endpoints}
+        self._logins = {endpoint: BackgroundTask(partial(self._log_in, endpoint)) for endpoint in self.endpoints}
+        self._probes = {endpoint: BackgroundTask(partial(self._probe, endpoint, probe)) for endpoint in self.endpoints}
+        self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one etcd member only
+        self._failed_s = dict.fromkeys(self.endpoints, 0.0)
+        """When each etcd member has last failed; 0 if it has answered since."""
+        self._unproven = set(self.endpoints)
+        """The etcd members that have not answered yet, or not since they failed."""
+
+    def rank_endpoints(self) -> list[EtcdEndpoint]:
+        """Return the etcd members in the order in which they are asked. Those that have failed take turns."""
+        return sorted(self.endpoints, key=lambda endpoint: (self._failed_s[endpoint], not endpoint.is_local))
+
+    def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:
+        """Return the answer to ``message``. An ``idempotent`` request may be sent to several etcd members.
+
+        Raises NoAnswerError, at the latest when the timeout has passed, or StoreError if the request was rejected.
+        """
+        self._start_probes()
+        began_s, is_answered = now_s(), False
+        timeout_s = self._adaptive.choose_s(began_s) if self._adaptive else self.timeout_s
+        try:
+            answer = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent)
+            is_answered = True
+        finally:
+            self._record_duration(began_s, is_answered=is_answered)
+        return answer
+
+    def _ask_in_turn(self, path: str, message: Message, until_s: float, *, idempotent: bool) -> dict[str, Any]:
+        """Return the first answer. Each endpoint but the last gets half of the time left, so that all are tried."""
+        endpoints, problem = self.rank_endpoints(), NoAnswerError("timed out", sent=False)
+        for endpoint in endpoints:
+            began_s = now_s()
+            if began_s >= until_s:
+                break
+            share_s = until_s if endpoint is endpoints[-1] else (began_s + until_s) / 2
+            try:
+                answer = self._ask(endpoint, path, message, share_s, share_s if idempotent else until_s)
+            except NoAnswerError as error:
+                problem = error
+                self._mark_failed(endpoint)
+                if error.sent and not idempotent:
+                    break
+            else:
+                self._mark_working(endpoint)
+                return answer
+        raise problem
+
+    def fetch(self, endpoint: EtcdEndpoint, path: str) -> str:
+        """Return a page of one endpoint that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
+        until_s = now_s() + self.timeout_s
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
+            response = connection.get(path, until_s)
+            if response.status != http.client.OK:
+                raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
+            return response.read().decode()
+
+    @contextmanager
+    def stream(
+        self, endpoint: EtcdEndpoint, path: str, message: Message, silence_limit_s: float
+    ) -> Iterator[tuple[EtcdConnection, Any]]:
+        """Yield a new connection and an iterator over the messages of its response.
+
+        Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
+        """
+        until_s = now_s() + PROBE_TIMEOUT_S
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
+            response = connection.ask(path, message, self._token, until_s)
+            if response.status != http.client.OK:
+                raise _refusal_error(endpoint, response.status, response.read())
+            yield connection, _read_messages(connection, response, silence_limit_s)
+
+    def close(self) -> None:
+        """Close idle connections. Calls in progress finish first; later ones raise NoAnswerError."""
+        for pool in self._pools.values():
+            pool.close()
+
+    def _record_duration(self, began_s: float, *, is_answered: bool) -> None:
+        if self._adaptive:
+            self._adaptive.record(began_s, now_s(), is_answered=is_answered)
+
+    def _start_probes(self) -> None:
+        """Probe the unproven endpoints in the background, if that is due."""
+        # Each answered probe leaves a connection, so that a change of the endpoint costs no time.
+        if self._unproven and now_s() >= self._next_probe_s:
+            self._next_probe_s = now_s() + PROBE_INTERVAL_S
+            for endpoint in self._unproven.copy():
+                self._probes[endpoint].start()
+
+    def _probe(self, endpoint: EtcdEndpoint, request: Message) -> None:
+        """Mark the endpoint as working or failed."""
+        # A slow answer counts only if no endpoint works: then the store is slow, and not down.
+        began_s = now_s()
+        try:
+            self._ask(endpoint, TRANSACTION_PATH, request, began_s + PROBE_TIMEOUT_S, began_s + PROBE_TIMEOUT_S)
+        except NoAnswerError:
+            self._mark_failed(endpoint)
+            return
+        if len(self._unproven) == len(self.endpoints):
+            self._record_duration(began_s, is_answered=True)
+        elif self._failed_s[endpoint] and now_s() - began_s > self.timeout_s / 2:
+            return
+        self._mark_working(endpoint)
+
+    def _mark_failed(self, endpoint: EtcdEndpoint) -> None:
+        self._failed_s[endpoint] = now_s()
+        self._unproven.add(endpoint)
+
+    def _mark_working(self, endpoint: EtcdEndpoint) -> None:
+        self._failed_s[endpoint] = 0.0
+        self._unproven.discard(endpoint)
+
+    def _ask(
+        self, endpoint: EtcdEndpoint, path: str, message: Message, connect_s: float, until_s: float
+    ) -> dict[str, Any]:
+        with self._pools[endpoint].lend(connect_s) as connection:
+            token = self._get_token(endpoint, "", until_s)
+            status, body = self._exchange(connection, path, message, token, until_s)
+            if status == UNAUTHENTICATED and self._login:  # the token has expired, and the request was not carried out
+                token = self._get_token(endpoint, token, until_s)
+                status, body = self._exchange(connection, path, message, token, until_s)
+            if status != http.client.OK:
+                raise _refusal_error(endpoint, status, body)
+            with as_no_answer(endpoint, sent=True):
+                answer: dict[str, Any] = json.loads(body)
+                return answer
+
+    def _exchange(
+        self, connection: EtcdConnection, path: str, message: Message, token: str, until_s: float
+    ) -> tuple[int, bytes]:
+        with as_no_answer(connection.endpoint, sent=True):
+            response = connection.ask(path, message, token, until_s)
+            return response.status, response.read()
+
+    def _get_token(self, endpoint: EtcdEndpoint, old_token: str, until_s: float) -> str:
+        """Return a token other than ``old_token``; log in at ``endpoint`` if there is none.
+
+        etcd checks passwords slowly on purpose, and on a busy machine that can exceed the timeout of a call. So the
+        login continues in the background after the timeout, for later calls.
+        """
+        if not self._login:
+            return ""
+        if self._token == old_token:
+            with as_no_answer(endpoint, sent=False):
+                self._logins[endpoint].finish(until_s)
+        if self._token == old_token:
+            raise NoAnswerError(f"{endpoint.url}: the login is still in progress", sent=False)
+        return self._token
+
+    def _log_in(self, endpoint: EtcdEndpoint) -> None:
+        assert self._login
+        until_s, credentials = now_s() + LOGIN_TIMEOUT_S, dict(zip(("name", "password"), self._login, strict=True))
+        try:
+            with self._pools[endpoint].lend(until_s) as connection, as_no_answer(endpoint, sent=False):
+                status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
+                if status != http.client.OK:
+                    raise _refusal_error(endpoint, status, body)
+                self._token = json.loads(body)["token"]
+        except NoAnswerError as problem:  # the caller's own request was not sent
+            raise NoAnswerError(str(problem), sent=False) from problem
+
+
+def _refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerError | StoreError:
+    """Return the exception for a response that reports a failure."""
+    try:
+        error = json.loads(body)
+        message, code = str(error["message"]), int(error["code"])
+    except (ValueError, KeyError, AttributeError, TypeError):
+        if status >= http.client.INTERNAL_SERVER_ERROR:  # from a proxy in between
+            return NoAnswerError(f"{endpoint.url}: HTTP {status}", sent=True)
+        return StoreError(
+            f"{endpoint.url} does not answer like etcd's gateway (HTTP {status}); "
+            "check that this is the client port, and that etcd runs with --enable-grpc-gateway"
+        )
+    if _LEARNER in message:
+        return NoAnswerError(f"{endpoint.url}: {message}", sent=False)
+    if code in _TRANSIENT_CODES or "too many requests" in message:
+        return NoAnswerError(f"{endpoint.url}: {message}", sent=True)
+    advice = next((advice for part, advice in _ADVICE.items() if part in message), "see etcd's log")
+    text = f"etcd at {endpoint.url} reports '{message}'; {advice}"
+    return NoAnswerError(text, sent=True) if _NO_SPACE in message else StoreError(text)
+
+
+def _read_messages(
+    connection: EtcdConnection, answer: http.client.HTTPResponse, silence_limit_s: float
+) -> Iterator[dict[str, Any]]:
+    while True:
+        connection.extend_deadline(now_s() + silence_limit_s)
+        with as_no_answer(connection.endpoint, sent=True):
+            line = answer.readline()
+            if not line:
+                return
+            message = json.loads(line)
+        yield message

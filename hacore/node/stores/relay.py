@@ -1,0 +1,105 @@
+"""A store for processes without privileges: a relay on a Unix socket reads for them, so they need no credentials.
+
+A request is one line of JSON: a list of prefixes to read, "space" or "health". The answer is one line, too.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.errors import HacoreError
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.node.stores import Store, StoreError
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import SpaceReport
+
+MAX_REQUEST_BYTES = 1024
+ANSWER_TIMEOUT_S = 30.0
+"""Longer than the start of the relay and a call to the store."""
+
+_Request: TypeAlias = tuple[str, ...] | Literal["space", "health"]
+
+
+class _Answer(msgspec.Struct, omit_defaults=True):
+    snapshot: Snapshot | None = None
+    unavailable: Unavailable | None = None
+    space: SpaceReport | None = None
+    health: EtcdHealth | None = None
+    error: str = ""
+
+
+def serve_client(connection: socket.socket, open_store: Callable[[], Store]) -> None:
+    """Answer requests until the client leaves, or sends an invalid one. The key of the peers is left out."""
+    with ExitStack() as stack, suppress(OSError, ValueError, msgspec.DecodeError):
+        requests, store = stack.enter_context(stack.enter_context(connection).makefile("rb")), None
+        while line := requests.readline(MAX_REQUEST_BYTES):
+            request: _Request = msgspec.json.decode(line, type=_Request)
+            try:
+                store = store or stack.enter_context(closing(open_store()))
+                answer = _read(store, request)
+            except HacoreError as problem:
+                answer = _Answer(error=str(problem))
+            connection.sendall(msgspec.json.encode(answer) + b"\n")
+
+
+def _read(store: Store, request: _Request) -> _Answer:
+    if isinstance(request, str):
+        if not isinstance(store, EtcdStore):
+            return _Answer()
+        return _Answer(space=store.read_space()) if request == "space" else _Answer(health=store.read_health())
+    if isinstance(answer := store.read(request), Unavailable):
+        return _Answer(unavailable=answer)
+    documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
+    return _Answer(Snapshot(documents, answer.revision))
+
+
+class RelayedStore:
+    """A :class:`hacore.node.stores.Store` for one thread, which can only read. Its methods raise StoreError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._socket = path, socket.socket(socket.AF_UNIX)
+        self._socket.settimeout(ANSWER_TIMEOUT_S)
+        self._answers, self._is_connected = self._socket.makefile("rb"), False
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
+        answer = self._ask(prefixes)
+        return answer.snapshot or answer.unavailable or Unavailable("the relay has sent an empty answer")
+
+    def read_space(self) -> SpaceReport | None:
+        """Return the size and quota of etcd's members; None for other stores."""
+        return self._ask("space").space
+
+    def read_health(self) -> EtcdHealth | None:
+        """Return which of etcd's members work; None for other stores."""
+        return self._ask("health").health
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
+        raise StoreError(f"the relay at {self._path} only reads; run this as root")
+
+    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
+        return True
+
+    def close(self) -> None:
+        self._answers.close()
+        self._socket.close()
+
+    def _ask(self, request: _Request) -> _Answer:
+        try:
+            if not self._is_connected:
+                self._socket.connect(str(self._path))
+                self._is_connected = True
+            self._socket.sendall(msgspec.json.encode(request) + b"\n")
+            answer = msgspec.json.decode(self._answers.readline(), type=_Answer)
+        except (OSError, msgspec.DecodeError) as problem:
+            raise StoreError(f"{self._path} does not answer: {problem}; see `systemctl status hacore-relay`") from None
+        if answer.error:
+            raise StoreError(answer.error)
+        return answer

@@ -1,0 +1,317 @@
+"""The format of trace lines. Real and simulated daemons write the same lines.
+
+Every line has ``t`` (CLOCK_BOOTTIME in seconds, when the answer arrived), ``node`` and ``daemon``. A worker's lines
+also have ``worker`` (the service) and ``request_id``. In addition, each line has exactly one of these:
+
+``begin``    the start of a process: its ``boot`` (lines with the same boot have the same clock), its ``version``, the
+             digest of its ``tables``, and its ``timing``. With ``again`` it is repeated, at the head of a file or after
+             ``lost`` lines, which could not be written because the disk or the writing process failed. A real CRM
+             or LRM also records the ``instance`` of its machine
+``row``      a row that fired: the states ``from`` and ``to``, and the ``facts`` that held. If the row chooses changes
+             of the documents, ``decided`` lists the rows behind these changes
+``event``    an event for operators, with its fields in ``about``
+``request``  a request: its kind, its fields, and its ``answer``. Fields that the request omits from its ``repr`` may be
+             secret, and are omitted here as well
+
+Real daemons shorten their lines in two ways, which the reader reverses: jobs and outcomes lack the fields that have
+their default values, and lines with documents contain only the changes, see :class:`LineSeries`.
+"""
+
+from __future__ import annotations
+
+import zlib
+from dataclasses import MISSING, fields
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from hacore import __version__
+from hacore.core.documents.redaction import EncodedValue, hide_job_fields, hide_request
+from hacore.core.protocol.catalog import TABLES, digest
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import (
+    Accepted,
+    CloseHardware,
+    Committed,
+    Conflict,
+    EmitEvent,
+    Job,
+    LeaseMessage,
+    Message,
+    Observation,
+    OpenHardware,
+    Outcome,
+    PowerOutcome,
+    Refused,
+    Reply,
+    Request,
+    RowFired,
+    ServiceFacts,
+    ShortenTimeout,
+    Snapshot,
+    Unavailable,
+)
+
+ANSWER_KINDS = {
+    kind.__name__: kind
+    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable)
+}
+"""Kinds of answers that are written with the kind's name."""
+UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "dict"})
+ROUNDING_S = 2e-6
+"""By how much rounding may change the difference of two recorded times."""
+
+
+@cache
+def own_tables_digest() -> str:
+    """Return the digest of the tables that this program runs."""
+    # The takeover table is in no trace, so traces of versions without that table can still be checked.
+    return digest(table for table in TABLES.values() if table.name != "takeover")
+
+
+def process_start(boot: str, timing: Timing, instance: str = "") -> dict[str, Any]:
+    """Return the fields of a process's first line."""
+    about = {"boot": boot, "version": __version__, "tables": own_tables_digest(), "timing": timing.settings()}
+    return {"begin": {**about, "instance": instance} if instance else about}
+
+
+def recorded_timing(begin: dict[str, Any]) -> Timing:
+    """Return the timing that :func:`process_start` has recorded."""
+    return Timing(**begin["timing"])
+
+
+def as_recorded(value: object) -> Any:
+    """Return a value as a reader of the trace gets it: with lists and dictionaries in place of other containers."""
+    return msgspec.json.decode(msgspec.json.encode(value))
+
+
+def request_line(request: Request[Any], answer: object) -> dict[str, Any]:
+    """Return the fields of a request's line, with the answer if the request has one."""
+    recorded = request_fields(request)
+    if "request" in recorded:
+        kind = type(answer).__name__
+        recorded["answer"] = answer if kind in UNNAMED_KINDS else {kind: answer}
+    return recorded
+
+
+ROUTINE_ROWS = frozenset(
+    {"watchdog.armed.feed", "watchdog.armed.feed_long", "watchdog.armed.wait", "watchdog.closed.wait"}
+)
+"""Rows that fire in every round of an idle multiplexer."""
+_RECORDED_BY_MUX = (EmitEvent, Reply, OpenHardware, ShortenTimeout, CloseHardware)
+
+
+def is_routine(request: Request[Any], answer: object) -> bool:
+    """Return whether a multiplexer omits the request from its trace, because it must not wait for a disk that often."""
+    if isinstance(request, RowFired):
+        return request.row in ROUTINE_ROWS
+    return not isinstance(request, _RECORDED_BY_MUX) and not isinstance(answer, Message)
+
+
+def request_fields(request: Request[Any]) -> dict[str, Any]:
+    """Return the fields of a request's line without the answer."""
+    if isinstance(request, RowFired):
+        row = {"row": request.row, "from": request.state, "to": request.target, "facts": request.facts}
+        return {**row, "decided": request.decisions} if request.decisions else row
+    if isinstance(request, EmitEvent):
+        return {"event": request.event, "about": request.fields}
+    if isinstance(request, Reply):
+        return {"request": "Reply", "client": request.client, "reply": {type(request.answer).__name__: request.answer}}
+    open_names = _public_fields(type(request))  # type: ignore[arg-type] # mypy takes a type for unhashable
+    return {"request": type(request).__name__, **{name: getattr(request, name) for name in open_names}}
+
+
+@cache
+def _public_fields(kind: type[Any]) -> tuple[str, ...]:
+    """Return the fields of a kind of request that are not secret."""
+    return tuple(each.name for each in fields(kind) if each.repr)
+
+
+_ANSWER_TYPES: dict[str, Any] = {
+    "CollectAgreements": tuple[LeaseMessage, ...],
+    "CollectLeaseRequests": tuple[LeaseMessage, ...],
+    "CollectOutcomes": tuple[Outcome, ...],
+    "CollectPowerOutcomes": tuple[PowerOutcome, ...],
+    "DescribeServices": dict[str, ServiceFacts],
+    "FindResetReasons": tuple[str, ...],
+    "FindServices": tuple[Outcome, ...],
+    "FindCopies": tuple[Outcome, ...],
+    "PendingSignals": frozenset[str],
+}
+
+
+def decode_answer(kind: str, raw: Any) -> Any:
+    """Decode the recorded answer to a request of this kind. Raises ValidationError."""
+    if kind in _ANSWER_TYPES:
+        return msgspec.convert(raw, _ANSWER_TYPES[kind])
+    if isinstance(raw, dict) and len(raw) == 1:
+        ((name, value),) = raw.items()
+        if name in ANSWER_KINDS:
+            return msgspec.convert(value, ANSWER_KINDS[name])
+    return raw
+
+
+# ------------------------------------------------------------------------------------------------- default values
+
+
+def _find_defaults(kind: type[Any]) -> dict[str, Any]:
+    """Return the default value of each field of a dataclass; MISSING if it has none."""
+    return {
+        each.name: each.default if each.default_factory is MISSING else each.default_factory() for each in fields(kind)
+    }
+
+
+_DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (Job, Outcome)}
+_RECORDED_DEFAULTS = {
+    kind: as_recorded({name: value for name, value in defaults.items() if value is not MISSING})
+    for kind, defaults in _DEFAULTS.items()
+}
+_FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
+    "CollectOutcomes": {"answer": Outcome},
+    "FindCopies": {"jobs": Job, "own": Job, "answer": Outcome},
+    "FindResetReasons": {"jobs": Job},
+    "FindServices": {"jobs": Job, "answer": Outcome},
+    "KillServices": {"jobs": Job},
+    "Spawn": {"job": Job},
+    "StopCopy": {"job": Job, "own": Job},
+}
+"""By the kind of request: the fields of its line that have jobs or outcomes. The other fields must be public."""
+
+
+def make_short_line(request: Request[Any], answer: object) -> dict[str, Any]:
+    """Return :func:`request_line` without the request's secrets, and without the defaults of jobs and outcomes."""
+    names = _FIELDS_WITH_DEFAULTS.get(type(request).__name__)
+    if names is None:
+        return request_line(hide_request(request), answer)
+    line = request_line(request, answer)  # hide_request would copy each job, which takes longer than all the rest
+    return line | {name: _shorten(line[name]) for name in names}
+
+
+def _shorten(value: object) -> object:
+    if isinstance(value, tuple):
+        return [_shorten(item) for item in value]
+    kept = {
+        name: item
+        for name, default in _DEFAULTS[type(value)].items()
+        if (item := getattr(value, name)) is not default and (item != default or type(item) is not type(default))
+    }
+    return hide_job_fields(kept) if isinstance(value, Job) else kept
+
+
+def restore_defaults(line: dict[str, Any]) -> None:
+    """Add the defaults that :func:`make_short_line` omits to a decoded line, which may be malformed."""
+    for name, kind in _FIELDS_WITH_DEFAULTS.get(str(line.get("request")), {}).items():
+        if name in line:
+            line[name] = _with_defaults(line[name], kind)
+
+
+def _with_defaults(value: object, kind: type) -> object:
+    if isinstance(value, list):
+        return [_with_defaults(item, kind) for item in value]
+    return _RECORDED_DEFAULTS[kind] | value if isinstance(value, dict) else value
+
+
+# ---------------------------------------------------------------------------------------------------------- deltas
+
+_encode = msgspec.json.Encoder().encode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class LineSeries:
+    """Writes lines as deltas against the previous line of the same series, or expands such lines. One instance does
+    only one of the two.
+
+    Each line of a series has its name in ``series``. The first one is whole. In place of their content, the others
+    have ``base``, the CRC-32 of the previous line's text, and ``delta``, which has for each key that has changed:
+
+    ``[]``                  the key was removed
+    ``[VALUE]``             the key has another value
+    ``[VALUE, POSITION]``   the key is new. The order of keys is kept, because a replay depends on it
+    ``{...}``               the delta of the key's object
+    """
+
+    def __init__(self) -> None:
+        self._bases: dict[str, tuple[int, dict[str, Any]]] = {}
+        """The checksum and the content of the last line, by series."""
+
+    def encode(self, head: dict[str, Any], content: dict[str, EncodedValue]) -> bytes:
+        """Return the text of a line. ``head`` includes ``series``, is always written, and has fixed keys."""
+        line = head | content
+        if head["series"] in self._bases:
+            checksum, base = self._bases[head["series"]]
+            if (delta := _find_delta(base, content)) is not None:
+                line = {**head, "base": checksum, "delta": delta}
+        text = _encode(line)
+        self._bases[head["series"]] = zlib.crc32(text), content
+        return text
+
+    def expand(self, text: bytes, line: dict[str, Any]) -> dict[str, Any]:
+        """Return the whole line for a text and its decoded form. Lines share their unchanged parts.
+
+        The result still has its ``delta`` if that is malformed, or if the base is missing or damaged.
+        """
+        if "series" not in line:
+            return line
+        series = str(line["series"])
+        checksum, base = self._bases.pop(series, (None, {}))
+        whole = {key: value for key, value in line.items() if key not in {"series", "base", "delta"}}
+        if "delta" in line:
+            if checksum is None or line.get("base") != checksum:
+                return line
+            try:
+                whole |= _apply_delta({key: value for key, value in base.items() if key not in whole}, line["delta"])
+            except (KeyError, TypeError, OverflowError):
+                return line
+        self._bases[series] = zlib.crc32(text), whole
+        return whole
+
+
+def _split_object(value: EncodedValue) -> dict[str, Any] | None:
+    """Return the members of an object; None for any other value."""
+    if isinstance(value, dict):
+        return value
+    return _decode_members(value) if memoryview(value)[0] == ord("{") else None
+
+
+def _find_delta(before: EncodedValue, after: EncodedValue) -> dict[str, Any] | None:
+    """Return the delta of two objects; None if one is no object, or if their common keys are in another order."""
+    if (new := _split_object(after)) is None or (old := _split_object(before)) is None:
+        return None
+    delta: dict[str, Any] = {}
+    if list(old) != list(new):
+        if [key for key in old if key in new] != [key for key in new if key in old]:
+            return None
+        delta = {key: [] for key in old if key not in new}
+    for position, (key, value) in enumerate(new.items()):
+        previous = old.get(key)
+        if previous is None:
+            delta[key] = [value, position]
+        elif value is not previous and (type(value) is dict or value != previous):  # == ignores the order of keys
+            inner = _find_delta(previous, value)
+            if inner != {}:
+                delta[key] = inner or [value]
+    return delta
+
+
+def _apply_delta(base: object, delta: object) -> dict[str, Any]:
+    """Return a changed copy of an object. Raises KeyError, TypeError or OverflowError if the delta does not fit."""
+    if not isinstance(base, dict) or not isinstance(delta, dict):
+        raise TypeError("a delta and its base must be objects")
+    result, added = dict(base), []
+    for key, change in delta.items():
+        match change:
+            case []:
+                del result[key]
+            case [value] if key in base:
+                result[key] = value
+            case [value, position] if key not in base:
+                added.append((position, key, value))
+            case _:
+                result[key] = _apply_delta(base[key], change)
+    if not added:
+        return result
+    items = list(result.items())
+    for position, key, value in added:
+        items.insert(position, (key, value))
+    return dict(items)

@@ -1,0 +1,298 @@
+"""The multiplexer's socket: its server, its clients, and the record in which their connections survive a kill.
+
+Each client has one connection, and sends JSON lines. ``n`` numbers them, and is repeated in the answer:
+
+    {"n": 1, "do": "open", "deadline_s": 61.0}        answered {"n": 1, "ok": true}
+    {"n": 2, "do": "keepalive", "deadline_s": 71.0}       or   {"n": 2, "refused": "the deadline has passed"}
+    {"n": 3, "do": "close"}
+    {"n": 1, "do": "resume"}                          answered {"n": 1, "ok": true, "deadline_s": 71.0}
+
+``deadline_s`` is absolute, on CLOCK_BOOTTIME. A client that disconnects, sends anything else, or does not read its
+answers is gone; the multiplexer gets one message ``gone`` for it, after all messages that the client had sent before.
+"""
+
+from __future__ import annotations
+
+import selectors
+import socket
+import stat
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from os import fstat
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import NO_ANSWER, Accepted, Message, Refused
+from hacore.linux import unix_socket
+from hacore.linux.clock import now_s
+from hacore.linux.own_process import SurvivingRecord
+from hacore.linux.unix_socket import Connection, Server, SocketClient, connect, get_number
+from hacore.node.watchdogs import HardwareWatchdog
+from hacore.node.watchdogs.emulated import EmulatedWatchdogClient
+from hacore.node.watchdogs.watchdog_device import LinuxWatchdog
+
+MAX_UNANSWERED = 64
+"""The most unanswered messages per client. Clients wait for each answer, or time out, before they send the next
+message; one with more is disconnected."""
+
+
+class _Client:
+    """A connection that has sent at least one message."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.unanswered: deque[int] = deque()
+
+
+class WatchdogServer:
+    """Listens at ``path`` and serves all clients, only while one of its methods is called.
+
+    ``clients`` are those of a killed multiplexer, with the descriptors of their connections. One without a connection
+    is gone.
+
+    Raises OSError with EADDRINUSE if another multiplexer listens at ``path``; a dead one's socket file is replaced.
+    """
+
+    def __init__(self, path: Path, clients: Mapping[int, int | None] | None = None) -> None:
+        self._selector = selectors.DefaultSelector()
+        self._received: deque[Message] = deque()
+        self._clients: dict[int, _Client] = {}
+        self._server = Server(path, self._selector, self._on_message, self._on_disconnect)
+        for number, connection in (clients or {}).items():
+            if connection is None:
+                self._server.reserve(number)
+                self._received.append(Message(number, "gone"))
+            else:
+                self._clients[number] = _Client(self._server.adopt(number, socket.socket(fileno=connection)))
+
+    @property
+    def connections(self) -> dict[int, int]:
+        """The descriptor of each client's connection."""
+        return {number: client.connection.sock.fileno() for number, client in self._clients.items()}
+
+    def receive(self, until_s: float) -> Message | None:
+        """Return the next message, which may be ``gone``; None if there is none by ``until_s``.
+
+        ``until_s`` is on CLOCK_BOOTTIME. If it has passed, messages that have arrived already are still returned. A
+        client that has never sent a message is never reported as gone.
+        """
+        while not self._received:
+            is_last = now_s() >= until_s
+            unix_socket.serve(self._selector, until_s)
+            if is_last:
+                break
+        return self._received.popleft() if self._received else None
+
+    def reply(self, client: int, answer: Accepted | Refused) -> None:
+        """Answer the earliest unanswered message of ``client``; does nothing if the client is gone."""
+        client_state = self._clients.get(client)
+        if client_state is None:
+            return
+        n = client_state.unanswered.popleft()
+        if isinstance(answer, Refused):
+            client_state.connection.send({"n": n, "refused": answer.reason})
+        else:
+            deadline = {"deadline_s": answer.deadline_s} if answer.deadline_s else {}
+            client_state.connection.send({"n": n, "ok": True, **deadline})
+
+    def close(self) -> None:
+        """Disconnect all clients and remove the socket file."""
+        self._server.close()
+        self._selector.close()
+
+    def _on_message(self, connection: Connection, request: unix_socket.Message) -> None:
+        action, n = request.get("do"), request.get("n")
+        if action not in ("open", "resume", "keepalive", "close") or not isinstance(n, int):
+            raise ValueError("unknown message")
+        deadline_s = get_number(request, "deadline_s") if action in {"open", "keepalive"} else 0.0
+        message = Message(connection.number, action, deadline_s)
+        client = self._clients.setdefault(connection.number, _Client(connection))
+        if len(client.unanswered) >= MAX_UNANSWERED:
+            raise ValueError("too many unanswered messages")
+        client.unanswered.append(n)
+        self._received.append(message)
+
+    def _on_disconnect(self, connection: Connection) -> None:
+        if self._clients.pop(connection.number, None) is not None:
+            self._received.append(Message(connection.number, "gone"))
+
+
+class WatchdogClient:
+    """A client of the multiplexer at ``path``. Every method returns within ``timeout_s`` and raises nothing.
+
+    If the multiplexer is dead, absent or slow, the answer is ``Refused``.
+
+    A registration uses a new connection, which lasts until ``close``. If it ends otherwise, the multiplexer treats the
+    daemon as dead and lets its deadline pass. So a process that forks without exec must not leave the connection open
+    in its children, where it would outlive the daemon.
+    """
+
+    def __init__(self, path: Path, timeout_s: float) -> None:
+        self._path = path
+        self._timeout_s = timeout_s
+        self._client: SocketClient | None = None
+        self._sent_count = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this process is registered, or may be."""
+        return self._client is not None
+
+    def open(self, deadline_s: float) -> Accepted | Refused:
+        """Register with a deadline: the node is reset at ``deadline_s`` (CLOCK_BOOTTIME) unless it is moved before.
+
+        Refused means that this process is not registered.
+        """
+        return self._register("open", deadline_s)
+
+    def resume(self) -> Accepted | Refused:
+        """Register in the place of a client that has vanished; the answer has its deadline.
+
+        After a timeout this process vanishes in turn. It must not send ``close``: that deadline guards services.
+        """
+        return self._register("resume", None)
+
+    def _register(self, verb: str, deadline_s: float | None) -> Accepted | Refused:
+        until_s = now_s() + self._timeout_s
+        if self._client is not None:
+            if not self._client.is_disconnected():
+                return Refused("already open")
+            self._disconnect()
+        try:
+            self._client = SocketClient(connect(self._path, self._timeout_s))
+        except OSError as problem:
+            return Refused(f"no multiplexer: {_error_text(problem)}")
+        answer = self._ask(verb, deadline_s, until_s)
+        if isinstance(answer, Refused):
+            if answer == NO_ANSWER and verb == "open":
+                self._send_close()
+            self._disconnect()
+        return answer
+
+    def keepalive(self, deadline_s: float) -> Accepted | Refused:
+        """Move the deadline. After a Refused because of a timeout, it may have been moved nevertheless."""
+        return self._ask("keepalive", deadline_s, now_s() + self._timeout_s)
+
+    def close(self) -> Accepted | Refused:
+        """Unregister, which removes the deadline. After a Refused this process may still be registered.
+
+        The connection is closed even if no answer comes in time: the multiplexer receives the ``close`` before the end
+        of the connection, and this process may open again.
+        """
+        answer = self._ask("close", None, now_s() + self._timeout_s)
+        if answer == NO_ANSWER:
+            self._send_close()  # a multiplexer that was killed may have taken the first one with it
+        if isinstance(answer, Accepted) or answer == NO_ANSWER:
+            self._disconnect()
+        return answer
+
+    def _ask(self, verb: str, deadline_s: float | None, until_s: float) -> Accepted | Refused:
+        if self._client is None:
+            return Refused("not open")
+        self._sent_count += 1
+        request: unix_socket.Message = {"n": self._sent_count, "do": verb}
+        if deadline_s is not None:
+            request["deadline_s"] = deadline_s
+        try:
+            self._client.send(request, until_s - now_s())
+        except (OSError, ValueError) as problem:  # the line may be incomplete, so the connection is unusable
+            self._disconnect()
+            return Refused(_error_text(problem))
+        return self._receive_answer(self._client, until_s)
+
+    def _receive_answer(self, client: SocketClient, until_s: float) -> Accepted | Refused:
+        """Return the answer to the last request. Late answers to earlier requests are skipped."""
+        while True:
+            try:
+                answer = client.receive(until_s)
+            except TimeoutError:
+                return NO_ANSWER
+            except OSError as problem:
+                self._disconnect()
+                return Refused(f"lost the connection to the multiplexer: {_error_text(problem)}")
+            if answer.get("n") == self._sent_count:
+                if answer.get("ok") is not True:
+                    return Refused(str(answer.get("refused")))
+                deadline_s = answer.get("deadline_s")
+                return Accepted(deadline_s) if isinstance(deadline_s, int | float) else Accepted()
+
+    def _send_close(self) -> None:
+        """Send ``close`` without waiting, so that an unanswered request leaves no deadline behind."""
+        if self._client is not None:
+            with suppress(OSError):
+                self._client.send({"n": self._sent_count + 1, "do": "close"}, 0.0)
+
+    def _disconnect(self) -> None:
+        if self._client is not None:
+            self._client.close()
+            self._client = None
+
+
+def _error_text(problem: Exception) -> str:
+    return getattr(problem, "strerror", None) or str(problem) or type(problem).__name__
+
+
+class LeftClients(NamedTuple):
+    """What a killed multiplexer has left."""
+
+    timing: Timing
+    deadlines: dict[int, float]
+    connections: dict[int, int]
+    """The descriptor of each client that was connected."""
+    watchdog: HardwareWatchdog
+
+
+class _Content(msgspec.Struct):
+    timing: dict[str, int | float]
+    deadlines: dict[int, float]
+    connected: tuple[int, ...]
+    """The clients whose connections are the record's last files. The first ones are the watchdog's."""
+
+
+class MultiplexerRecord:
+    """What a killed multiplexer leaves to the next one: deadlines, the open watchdog, and its clients' connections.
+
+    So clients notice at most that an answer is missing. The node's main process keeps the record. If that is killed as
+    well, the hardware resets the machine. Raises OSError if a watchdog that was left open does not answer.
+    """
+
+    def __init__(self, record: SurvivingRecord) -> None:
+        self._record = record
+        self.left = self._read()
+        """What a killed multiplexer has left, if it had clients."""
+
+    def _read(self) -> LeftClients | None:
+        data, files = self._record.read()
+        if not data:
+            return None
+        content = msgspec.json.decode(data, type=_Content)
+        first = len(files) - len(content.connected)
+        connections = dict(zip(content.connected, files[first:], strict=True))
+        return LeftClients(
+            Timing.from_settings(content.timing),
+            content.deadlines,
+            connections,
+            _resume_watchdog(files[:first]),
+        )
+
+    def write(
+        self, timing: Timing, deadlines: Mapping[int, float], connections: Mapping[int, int], watchdog: HardwareWatchdog
+    ) -> None:
+        """Save these values and open files. Raises OSError if that fails; the record is empty then."""
+        connected = tuple(number for number in deadlines if number in connections)
+        content = _Content(timing.settings(), dict(deadlines), connected)
+        files = (*watchdog.files, *(connections[number] for number in connected))
+        self._record.write(msgspec.json.encode(content), files)
+
+    def clear(self) -> None:
+        """Leave nothing. This must come before the watchdog is closed, because only the last close disarms it."""
+        self._record.clear()
+
+
+def _resume_watchdog(files: Sequence[int]) -> HardwareWatchdog:
+    is_emulated = stat.S_ISSOCK(fstat(files[0]).st_mode)
+    return EmulatedWatchdogClient.resume(files) if is_emulated else LinuxWatchdog.resume(files)

@@ -1,0 +1,504 @@
+"""Services of type ``container``: a container of Docker or Podman, or all containers of a Compose file.
+
+    {"engine": "podman", "image": "nginx:1.27", "options": "--publish 80:80", "environment": {"TZ": "UTC"}}
+    {"compose": "/srv/shop/compose.yaml"}
+
+Theory of operation. The engine creates new containers for each start, in a slice of systemd that is named after the
+service. The driver then records their processes and network namespaces, so that it can monitor and end them while the
+engine is down, or reports a wrong state. The slice is sealed before it is killed, so nothing can start in it again.
+
+Like the containers, slice and record belong to the machine and end with its boot. So the nodes of a local cluster share
+them, as they share a unit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import threading
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias
+
+import msgspec
+from msgspec import Meta, field
+
+from hacore.core.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
+from hacore.core.evidence.readiness import Requirement
+from hacore.core.evidence.verdicts import judge
+from hacore.core.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    NotProvisionedError,
+    Packaged,
+    SelfChecking,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+    UnverifiableError,
+    as_service_error,
+    get_duration_s,
+)
+from hacore.core.protocol.requests import JSON, Busy
+from hacore.linux import procfs
+from hacore.linux.clock import now_s
+from hacore.linux.control_group import ControlGroup
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.tasks import BackgroundTask
+from hacore.services import requirements, systemctl
+from hacore.services.container.container_engine import (
+    Container,
+    Engine,
+    Layout,
+    Stranger,
+    describe_local_data,
+    require_mounts,
+)
+from hacore.services.execution import await_turn, pause, wait_until
+from hacore.services.execution.helper_process import HelperTimeoutError
+from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
+
+RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
+PODMAN_SOCKET = Path("/run/podman/podman.sock")
+MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 0.3, 10.0, 0.005
+
+_SLICE_LOCK = threading.Lock()
+"""Simultaneous starts write the file of the same parent slice."""
+_NETWORK_MODES = {"bridge", "container", "default", "host", "none", "ns", "pasta", "private", "slirp4netns"}
+_RESERVED_OPTION = re.compile(
+    r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
+)
+
+
+_Words: TypeAlias = Annotated[str | list[str], Meta(description="a list of strings, or words")]
+
+
+class ContainerSettings(TypeSettings, frozen=True, kw_only=True):
+    """The settings that a single container and a Compose project have in common."""
+
+    engine: Annotated[Literal["docker", "podman"], Meta(description="docker or podman")] = "docker"
+    environment: Environment = field(default_factory=dict)
+    pull: Flag = False
+    start_timeout_s: Seconds = 300.0
+
+    def __post_init__(self) -> None:
+        if any("\n" in f"{name}{text}" for name, text in self.environment.items()):
+            raise ValueError("'environment' may not contain line breaks; mount a file instead")
+
+
+class ComposeSettings(ContainerSettings, frozen=True):
+    """The settings of a Compose project."""
+
+    compose: Annotated[str, Meta(pattern=r"\A/[^,]+\Z", description="an absolute path without commas")]
+
+
+class ImageSettings(ContainerSettings, frozen=True):
+    """The settings of a single container."""
+
+    image: Annotated[str, Meta(pattern=r"\A\w[!-~]*\Z", description="the name of an image, unless 'compose' is set")]
+    command: _Words = ""
+    options: _Words = ""
+
+
+class _Record(msgspec.Struct):
+    containers: list[Container] = []
+    """Empty until the start is complete."""
+    health_check: dict[str, JSON] = {}
+    problem: str = ""
+    """Why the start has failed."""
+
+
+class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
+    """Manages the ``container`` services of one node."""
+
+    usage = (
+        "container:NAME  a container or a Compose project, with the engine docker (default) or podman",
+        "              image, command, options; or compose; engine, environment.NAME, pull",
+    )
+    is_identified_by_config = True
+    stop_timeout_s: ClassVar[float] = 30.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for an invalid name, an unknown key or an invalid value."""
+        form = ComposeSettings if "compose" in config else ImageSettings
+        form.parse(sid, config)
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", sid.partition(":")[2]):
+            raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
+        _split(sid, config, "command")
+        if option := next(filter(_RESERVED_OPTION.fullmatch, _split(sid, config, "options")), ""):
+            name = option.partition("=")[0] if option.startswith("--") else option[:2]
+            advice = "set environment.NAME" if name in {"-e", "--env"} else "hacore names, places and restarts it"
+            raise ServiceError(f"{sid}: remove {name} from 'options'; {advice}")
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the name of the container or project, and the Compose file."""
+        files = [os.path.normpath(str(config["compose"]))] if "compose" in config else []
+        return [f"the container {sid.partition(':')[2]}", *files]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: the engine cannot complete a start in a sealed slice."""
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ServiceDriver.check_containment`."""
+        service = _Service(sid, config)
+        record = service.read()
+        if record and not record.containers:
+            return Containment(False, "its start is not complete")
+        containers = record.containers if record else []
+        if names := [container.name for container in containers if container.controls_node]:
+            return Containment(False, f"the container {names[0]} is privileged, or can reach the node's daemons")
+        if service.strangers_file.exists():
+            return Containment(False, "it has a container that hacore has not created")
+        return Containment(True, f"its containers run in {service.engine.slice}, which hacore can kill")
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the engine. A restart of Docker's daemons may stop all containers."""
+        is_docker = ContainerSettings.get(sid, config, "engine") == "docker"
+        return Software(("dockerd", "containerd") if is_docker else ("podman",))
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for its containers from outside hacore. Those of hacore have no restart policy."""
+        with suppress(ServiceError):
+            return _find_starters(Engine(sid, config))
+        return Starters((), ())
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check the engine, the Compose file, the images and the mounts."""
+        _prepare(Engine(sid, config), config)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Name the first data that a restart or a move would leave behind."""
+        return next(self.list_risks(sid, config), "")
+
+    def list_risks(self, sid: str, config: Config) -> Iterator[str]:
+        engine = Engine(sid, config)
+        with suppress(ServiceError):  # the file may be on a disk of the group
+            for layout in _list_layouts(engine, config, _read_project(engine, config)):
+                yield from (f"{sid}: {risk}" for risk in describe_local_data(engine, layout))
+
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield its secrets, its files and bind mounts, and the id of each image: a tag may differ between nodes."""
+        engine = Engine(sid, config)
+        yield from requirements.list_secrets(ContainerSettings.get(sid, config, "environment").values())
+        if engine.compose_file:
+            yield from (Requirement("file", file, is_certain=True) for file in engine.list_files())
+        yield from requirements.list_named_paths(" ".join(_split(sid, config, "options")))
+        project = _read_project(engine, config)
+        if project:
+            yield Requirement("value", "the project with its variables", value=json.dumps(project, sort_keys=True))
+        entries = [*project.get("secrets", {}).values(), *project.get("configs", {}).values()]
+        yield from (Requirement("file", entry["file"]) for entry in entries if "file" in entry)
+        for layout in _list_layouts(engine, config, project):
+            yield from requirements.list_named_paths(" ".join(volume.source for volume in layout.volumes))
+            try:
+                yield Requirement("value", f"the image {layout.image}", value=_identify_image(engine, layout.image))
+            except NotProvisionedError:
+                if config.get("pull"):
+                    raise UnverifiableError(f"{sid}: its start would have to pull {layout.image}") from None
+                raise
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Check the networks and volumes that a start does not create."""
+        engine = Engine(sid, config)
+        project = _read_project(engine, config)
+        for kind in ("network", "volume"):
+            for entry in project.get(f"{kind}s", {}).values():
+                if entry.get("external"):
+                    engine.call(kind, "inspect", entry["name"])
+        networks = re.findall(r"--net(?:work)?[= ](?:name=)?([\w.-]+)", " ".join(_split(sid, config, "options")))
+        for network in sorted({*networks} - _NETWORK_MODES):
+            engine.call("network", "inspect", network)
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the main process of each container, except for jobs that have completed while a server runs."""
+        service = _Service(sid, config)
+        record = service.read()
+        if record is None and not (processes := service.observe_slice()).found:
+            return [processes, *service.observe_strangers()]
+        if not (record and record.containers):
+            problem = record.problem.removeprefix(f"{sid}: ") if record else ""
+            return [Report("failed", problem or "its start was interrupted")]
+        ended = [container for container in record.containers if not container.is_alive()]
+        # Servers come first, because the result of a job is unknown while the engine is down.
+        servers = [container for container in ended if not container.may_complete]
+        if ended == record.containers:
+            servers = ended
+        failed = servers or [container for container in ended if not service.has_completed(container)]
+        if failed:
+            return [Report("failed", f"the container {failed[0].name} has ended; see `hacore logs {sid}`")]
+        alive = [container for container in record.containers if container not in ended]
+        return [MainProcess(is_alive=True, pid=container.main.pid) for container in alive if container.main]
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """Return a container of ``compose run``, such as a backup, that works next to those of hacore."""
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            strangers = service.find_strangers() if service.read() else []
+        return next((Busy(f"container {stranger.name}") for stranger in strangers if stranger.is_one_off), None)
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        engine = Engine(sid, config)
+        running = [stranger for stranger in engine.list_strangers() if stranger.is_running]
+        if names := [stranger.name for stranger in running if stranger.is_one_off]:
+            engine.call("stop", *names)
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return the containers that run, also those from outside hacore."""
+        # Podman's monitor, conmon, outlives its container.
+        service = _Service(sid, config)
+        scopes = (scope for scope in service.cgroup.path.glob("*.scope") if "conmon" not in scope.name)
+        names = [scope.name for scope in scopes if ControlGroup(scope).is_populated()]
+        if not names:
+            names = [stranger.name for stranger in service.engine.list_strangers() if stranger.is_running]
+        return [Processes(", ".join(names))]
+
+    def find_health_check(self, sid: str, config: Config) -> Config:
+        return (_Service(sid, config).read() or _Record()).health_check
+
+    def find_control_group(self, sid: str, config: Config) -> Path:
+        return _Service(sid, config).cgroup.path
+
+    def find_output(self, sid: str, config: Config) -> str:
+        return f"SYSLOG_IDENTIFIER={sid}"
+
+    def start(self, sid: str, config: Config) -> None:
+        """Replace what is left of earlier starts by new containers."""
+        if judge(sid, self.observe(sid, config)).state == "running":
+            return
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            service.end()
+            try:
+                self.validate(sid, config)
+                project = _prepare(service.engine, config)
+                service.engine.remove_all()
+                refusal = _find_starters(service.engine).explain(sid)
+            except ServiceError as problem:
+                refusal = str(problem)
+            if refusal:
+                raise StartRefusedError(refusal)
+            service.create(config, project)
+        if (found := judge(sid, self.observe(sid, config))).state != "running":
+            raise ServiceError(found.explain())
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Send each container its stop signal, the newest first. They share the time by their grace periods."""
+        timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
+        service, until_s = _Service(sid, config), now_s() + timeout_s
+        with as_service_error(sid):
+            running = [container for container in (service.read() or _Record()).containers if container.is_alive()]
+            running.sort(key=lambda container: container.main.start_ticks if container.main else 0)
+            while running:
+                share = running[-1].grace_s / sum(container.grace_s for container in running)
+                running.pop().stop(share * (until_s - now_s()))
+            with suppress(ServiceError):  # otherwise the next start removes them
+                service.engine.remove_all()
+            service.end()
+            return [service.observe_slice(), *service.observe_strangers()]
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Kill the slice. The engine removes the containers and the rules for their ports in the background."""
+        service = _Service(sid, config)
+        with as_service_error(sid):
+            if ids := [container.id for container in service.end()]:
+                BackgroundTask(partial(service.engine.remove, ids)).start()
+            return [service.observe_slice()]
+
+
+class _Service:
+    """The slice and the files of a service. Methods raise OSError and :class:`ServiceError`."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self.sid, self.engine = sid, Engine(sid, config)
+        self.cgroup = ControlGroup(CGROUP_DIR / "hacore.slice" / self.engine.slice)
+        self.directory, self.strangers_file = RUN_DIR / sid, RUN_DIR / f"{sid}@strangers"
+
+    def read(self) -> _Record | None:
+        """Return the record, which exists from before a start until the end is verified."""
+        with as_service_error(self.sid), suppress(FileNotFoundError):
+            return msgspec.json.decode((self.directory / "record").read_bytes(), type=_Record)
+        return None
+
+    def _write(self, name: str, content: bytes) -> str:
+        make_private_directory(self.directory)
+        replace_private(self.directory / name, content)
+        return str(self.directory / name)
+
+    def create(self, config: Config, project: dict[str, Any]) -> None:
+        engine, variables = self.engine, _read_variables(self.sid, config)
+        pull = "--pull=missing" if ContainerSettings.get(self.sid, config, "pull") else "--pull=never"
+        timeout_s = ContainerSettings.get_timeout_s(config, "start_timeout_s")
+        if project:
+            file = self._write("compose.json", json.dumps(project).encode())
+            command = ["compose", "--project-name", engine.name, "--file", file]
+            command += ["--project-directory", str(Path(engine.compose_file).parent)]  # its .env may have secrets
+            command += ["up", "--detach", "--no-build", pull]
+        else:
+            lines = "".join(f"{name}={text}\n" for name, text in variables.items())
+            command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
+            command += [*engine.list_options(), *_split(self.sid, config, "options")]
+            command += [config["image"], *_split(self.sid, config, "command")]
+        with await_turn(_SLICE_LOCK):
+            systemctl.start_slice(self.sid, "hacore.slice")
+        systemctl.start_slice(self.sid, engine.slice)
+        self._write("record", msgspec.json.encode(_Record()))
+        self.cgroup.unseal()
+        try:  # Compose reads its secrets from the variables
+            engine.call(*command, timeout_s=timeout_s, variables=variables if project else None)
+            self._record_containers()
+        except ServiceError as problem:
+            self._write("record", msgspec.json.encode(_Record(problem=str(problem))))
+            raise
+
+    def _record_containers(self) -> None:
+        engine = self.engine
+        pause(MIN_UPTIME_S)
+        containers, pids = engine.inspect(), self.cgroup.pids()
+        outside = [container for container in containers if container.main and container.main.pid not in pids]
+        if names := [container.name for container in outside if container.is_alive()]:
+            raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
+        check = engine.describe_health_check(containers, self.directory / "was-healthy")
+        self._write("record", msgspec.json.encode(_Record(containers, check)))
+        for container in containers:
+            with suppress(ServiceError):  # otherwise the switch finds it when it sends something
+                engine.announce(container)
+
+    def has_completed(self, container: Container) -> bool:
+        """Whether a job that has ended has succeeded. The engine must answer, but only once."""
+        marker = self.directory / container.id
+        if not marker.exists() and self.engine.has_succeeded(container):
+            marker.touch()
+        return marker.exists()
+
+    def find_strangers(self) -> list[Stranger]:
+        """Return what runs here outside hacore; while the engine does not answer, its last answer."""
+        with suppress(ServiceError):
+            if running := [stranger for stranger in self.engine.list_strangers() if stranger.is_running]:
+                make_private_directory(RUN_DIR)
+                replace_private(self.strangers_file, msgspec.json.encode(running))
+            else:
+                self.strangers_file.unlink(missing_ok=True)
+        return msgspec.json.decode(procfs.read_file(str(self.strangers_file)) or b"[]", type=list[Stranger])
+
+    def observe_slice(self) -> Processes:
+        return Processes(f"those in {self.engine.slice}" if self.cgroup.is_populated() else "")
+
+    def observe_strangers(self) -> list[Leftover]:
+        """Return the containers of the service that run here outside hacore."""
+        strangers = self.find_strangers()
+        return [Leftover(_describe_strangers(self.engine, strangers))] if strangers else []
+
+    def end(self) -> list[Container]:
+        """Kill all processes, remove all addresses, and verify both; return the containers that have ended."""
+
+        def kill() -> bool:
+            self.cgroup.kill()
+            return not self.cgroup.is_populated()
+
+        self.cgroup.seal()
+        if not wait_until(kill, KILL_WAIT_S, POLL_INTERVAL_S):
+            raise ServiceError(
+                f"{self.sid}: processes have survived SIGKILL; see `systemctl status '{self.engine.slice}'`"
+            )
+        record = self.read()
+        containers = record.containers if record else []
+        for container in containers:
+            if not wait_until(partial(self.engine.disconnect, container), KILL_WAIT_S, POLL_INTERVAL_S):
+                raise ServiceError(f"{self.sid}: cannot remove the addresses in {container.network}; install iproute2")
+        # Only the engine can release its volumes, and what an incomplete start has set up.
+        if (record and not containers) or _find_mounted(containers):
+            self.engine.remove_all()
+        if mounted := _find_mounted(containers):
+            raise ServiceError(f"{self.sid}: the disk of its volume is still mounted; run `umount {mounted}`")
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self.directory)
+        return containers
+
+
+def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
+    """Check that this node can start the service, and return its Compose project; {} for an image."""
+    sid, program = engine.sid, engine.program
+    if os.geteuid() != 0 or not (CGROUP_DIR / "cgroup.controllers").exists():
+        raise ServiceError(f"{sid}: containers need hacore to run as root, and only cgroups v2 in {CGROUP_DIR}")
+    # Podman itself refuses a slice if it does not use systemd.
+    if program == "docker" and engine.call("info", "--format={{.CgroupDriver}}").strip() != "systemd":
+        raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
+    if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
+        raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
+    project = _read_project(engine, config)
+    layouts = _list_layouts(engine, config, project)
+    required_images = [] if config.get("pull") else sorted({layout.image for layout in layouts})
+    for image in required_images:
+        _identify_image(engine, image)
+    require_mounts(engine, layouts)
+    return project
+
+
+def _identify_image(engine: Engine, image: str) -> str:
+    """Return the id of an image. Raises :class:`NotProvisionedError` if this node lacks it."""
+    try:
+        return engine.call("image", "inspect", "--format={{.Id}}", image)
+    except HelperTimeoutError:
+        raise
+    except ServiceError as problem:
+        raise NotProvisionedError(f"{problem}; run `{engine.program} pull {image}`") from None
+
+
+def _read_project(engine: Engine, config: Config) -> dict[str, Any]:
+    return engine.read_project(_read_variables(engine.sid, config)) if engine.compose_file else {}
+
+
+def _list_layouts(engine: Engine, config: Config, project: dict[str, Any]) -> list[Layout]:
+    if not project:
+        return [Layout.of_options(str(config["image"]), _split(engine.sid, config, "options"))]
+    services = project["services"].items()
+    return [
+        Layout.of_compose(service.get("image", f"{engine.name}-{name}"), service, project) for name, service in services
+    ]
+
+
+def _split(sid: str, config: Config, key: str) -> list[str]:
+    """Return the words of a setting, which is a list or is split as by a shell."""
+    words: str | list[str] = ImageSettings.get(sid, config, key)
+    try:
+        return shlex.split(words) if isinstance(words, str) else words
+    except ValueError:
+        raise ServiceError(f"{sid}: {key!r} must be a list of strings, or words with balanced quotes") from None
+
+
+def _read_variables(sid: str, config: Config) -> dict[str, str]:
+    environment = ContainerSettings.get(sid, config, "environment")
+    return {name: read_text(sid, text) for name, text in environment.items()}
+
+
+def _find_mounted(containers: list[Container]) -> str:
+    """Return a volume that has a disk of its own. Unlike a file server, a disk must not be mounted on two nodes."""
+    volumes = {volume for container in containers for volume in container.volumes}
+    mounts = procfs.read_own_mounts()
+    others = {mount.device for mount in mounts if mount.point not in volumes}
+    return next(
+        (mount.point for mount in mounts if mount.source.startswith("/dev/") and mount.device not in others), ""
+    )
+
+
+def _find_starters(engine: Engine) -> Starters:
+    strangers = [stranger for stranger in engine.list_strangers() if stranger.is_running or not stranger.is_one_off]
+    found = (_describe_strangers(engine, strangers),) if strangers else ()
+    commands = tuple((engine.program, "stop", stranger.name) for stranger in strangers if stranger.is_running)
+    return Starters((f"{engine.program}'s containers",), found, commands)
+
+
+def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> str:
+    names = [stranger.name for stranger in strangers]
+    return f"{names[0]} was created outside hacore; run `{engine.program} rm --force {' '.join(names)}`"

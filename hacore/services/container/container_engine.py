@@ -1,0 +1,372 @@
+"""The requests of a ``container`` service to Docker or Podman, and what hacore keeps of their answers."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice, pairwise
+from pathlib import Path
+from posixpath import normpath
+from typing import Any, NamedTuple
+
+import msgspec
+
+from hacore.core.operations.driver import Config, ServiceError, as_service_error
+from hacore.core.protocol.requests import JSON
+from hacore.linux import procfs
+from hacore.linux.shared_storage import find_unmounted, is_local
+from hacore.services.execution import wait_until
+from hacore.services.execution.helper_process import HelperTimeoutError, run
+from hacore.services.starters import is_available
+
+CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
+"""The second is for questions that a probe can do without."""
+DEFAULT_GRACE_S, POLL_INTERVAL_S = 10, 0.05
+
+_LABEL, _JOB_LABEL = "hacore.service", "hacore.may-complete"
+_OVERRIDES = [f"{name}.override.{suffix}" for name in ("compose", "docker-compose") for suffix in ("yml", "yaml")]
+"""Compose applies the first of these files, whichever of its default names the main file has."""
+_ENDED = re.compile("created|initialized|exited|stopped|dead", re.IGNORECASE)
+_ONE_OFF = re.compile(r'com\.docker\.compose\.oneoff(=|":")True')
+_CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
+"""The paths through which a container can hand work to the node's daemons."""
+# With 127, the result is unknown. `inspect` also fails if a finished job was removed, but still prints the others.
+# A dockerd that returns reports `starting` again, so the first pass is recorded.
+# Docker calls a container unhealthy without a failed check from a pause, as for `docker commit`, until the next check.
+_HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
+    test "$states" || {{ echo '{engine} does not answer' >&2; exit 127; }}
+test -e {marker} || early='|starting'
+echo "$states" | grep -Eo "[^/]*: paused" >&2 && exit 127
+echo "$states" | grep -Eo "[^/]*: (unhealthy$early)" && exit 1
+touch {marker} || true"""
+_HEALTH = (
+    "{{if .State.Running}}{{.Name}}: {{with .State.Health}}"
+    '{{if and (eq .Status "unhealthy") (not .FailingStreak)}}paused{{else}}{{.Status}}{{end}}{{end}}{{end}}'
+)
+
+_ANNOUNCE_SCRIPT = """echo 1 > /proc/sys/net/ipv4/conf/all/arp_notify
+ip -brief link show | while read -r name _ mac _; do
+    [ "$name" = lo ] || ip link set "${name%@*}" address "$mac"
+done"""
+
+
+class Container(msgspec.Struct, frozen=True):
+    """A container right after its start: all that is needed to monitor and end it without the engine."""
+
+    id: str
+    name: str
+    main: procfs.Process | None
+    stop_signal: int
+    grace_s: float
+    may_complete: bool
+    network: str
+    """The file that keeps its own network namespace alive; "" if it has none."""
+    volumes: list[str]
+    """The directories of the engine's volumes, on which the engine may have mounted a disk or a file server."""
+    controls_node: bool
+    unhealthy_after_s: float
+    """How long the engine may need, from the start, to find it unhealthy; 0 without a health check."""
+
+    @classmethod
+    def parse(cls, found: Mapping[str, Any]) -> Container:
+        """Read the output of ``inspect``."""
+        config, host, mounts = found["Config"], found["HostConfig"], found["Mounts"]
+        has_network = not re.fullmatch("host|none|.*:.*", host["NetworkMode"])
+        powers = "ALL|SYS_ADMIN|NET_ADMIN" if host["NetworkMode"] == "host" else "ALL|SYS_ADMIN"
+        is_privileged = host["Privileged"] or host["PidMode"] == "host" or re.search(powers, str(host["CapAdd"]))
+        check = config.get("Healthcheck") or {}
+        attempt_ns = (check.get("Interval") or 30e9) + (check.get("Timeout") or 30e9)
+        has_check = (check.get("Test") or ["NONE"]) != ["NONE"]
+        unhealthy_after_ns = check.get("StartPeriod", 0) + (check.get("Retries") or 3) * attempt_ns
+        return cls(
+            id=found["Id"],
+            name=found["Name"].removeprefix("/"),
+            main=procfs.read_process(found["State"]["Pid"]),
+            stop_signal=_parse_signal(str(config.get("StopSignal", ""))),
+            grace_s=max(1, config.get("StopTimeout") or DEFAULT_GRACE_S),
+            may_complete=_JOB_LABEL in config["Labels"],
+            network=found["NetworkSettings"]["SandboxKey"] if has_network else "",
+            volumes=[mount["Source"] for mount in mounts if mount["Type"] == "volume"],
+            controls_node=bool(is_privileged) or any(_CONTROLS_NODE.fullmatch(mount["Source"]) for mount in mounts),
+            unhealthy_after_s=unhealthy_after_ns / 1e9 if has_check else 0,
+        )
+
+    def is_alive(self) -> bool:
+        return self.main is not None and procfs.is_alive(self.main)
+
+    def stop(self, within_s: float) -> None:
+        """Send the stop signal, and SIGKILL after the time. Raises OSError."""
+        if self.main:
+            procfs.send_signal(self.main, self.stop_signal)
+            wait_until(lambda: not self.is_alive(), within_s, POLL_INTERVAL_S)
+            procfs.send_signal(self.main, signal.SIGKILL)
+
+
+class Stranger(NamedTuple):
+    """A container of the service that hacore has not created."""
+
+    name: str
+    is_running: bool
+    is_one_off: bool
+    """Whether it is from ``compose run``. Nothing starts such a container again."""
+
+
+def _is_server(service: Mapping[str, Any]) -> bool:
+    """Whether a service of a Compose project is meant to keep running."""
+    check = service.get("healthcheck", {})
+    is_checked = check and not check.get("disable") and check.get("test") != ["NONE"]
+    return bool(
+        service.get("restart") in {"always", "unless-stopped"} or service.keys() & {"ports", "expose"} or is_checked
+    )
+
+
+def _parse_signal(text: str) -> int:
+    name, _, offset = text.upper().removeprefix("SIG").partition("+")
+    return int(name) if name.isdigit() else getattr(signal, f"SIG{name}", signal.SIGTERM) + int(offset or 0)
+
+
+class Engine:
+    """The engine of the service ``sid``. Methods raise :class:`ServiceError` if it fails, or is down."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self.sid, self.name, self.compose_file = sid, sid.partition(":")[2], config.get("compose", "")
+        self.program = "podman" if config.get("engine") == "podman" else "docker"
+        self.slice = "hacore-{}.slice".format(self.name.replace("-", r"\x2d"))  # a dash would nest it in another
+
+    def call(self, *words: str, timeout_s: float = CALL_TIMEOUT_S, variables: Mapping[str, str] | None = None) -> str:
+        """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
+        if not is_available(self.program):
+            advice = "run `systemctl enable --now docker`" if shutil.which(self.program) else "install it"
+            raise ServiceError(f"{self.sid}: {self.program} is not available on this node; {advice}")
+        try:
+            result = run(self.sid, (self.program, *words), timeout_s, variables)
+        except HelperTimeoutError:
+            text = f"{self.sid}: {self.program} {words[0]} timed out after {timeout_s:g} s"
+            raise HelperTimeoutError(text) from None
+        if result.code != 0:
+            errors = re.sub("\x1b\\[[0-9;]*m", "", result.errors)
+            lines = [line for line in errors.splitlines() if not re.match("$|Error: executing |See '", line)]
+            reason = "".join(lines[-1:]).strip() or result.reason
+            raise ServiceError(f"{self.sid}: {self.program} {words[0]}: {reason}")
+        return result.output
+
+    def list_options(self) -> list[str]:
+        """Return the options of ``run`` that make a container a part of the service."""
+        logging = "--log-driver=journald", f"--log-opt=tag={self.sid}"
+        return [f"--name={self.name}", f"--label={_LABEL}={self.sid}", f"--cgroup-parent={self.slice}", *logging]
+
+    def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
+        """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
+        files = [word for file in self.list_files() for word in ("--file", file)]
+        try:
+            text = self.call(
+                "compose", "--project-name", self.name, *files, "config", "--format=json", variables=variables
+            )
+        except ServiceError:
+            if is_available(self.program) and run(self.sid, (self.program, "compose", "version"), CALL_TIMEOUT_S).code:
+                advice = "install Compose 2, as in Debian 13's docker-compose"
+                raise ServiceError(f"{self.sid}: `{self.program} compose` does not work; {advice}") from None
+            raise
+        project: dict[str, Any] = json.loads(text)
+        awaited = {
+            name
+            for service in project["services"].values()
+            for name, need in service.get("depends_on", {}).items()
+            if need.get("condition") == "service_completed_successfully"
+        }
+        for name, service in project["services"].items():
+            labels = service.setdefault("labels", {})
+            labels[_LABEL] = self.sid
+            if name in awaited or not _is_server(service):
+                labels[_JOB_LABEL] = "true"
+            service |= {"cgroup_parent": self.slice, "restart": "no", "profiles": []}
+            for optional in service.get("depends_on", {}).keys() - project["services"].keys():  # of another profile
+                del service["depends_on"][optional]
+            service.get("deploy", {}).pop("restart_policy", None)
+            service.setdefault("logging", {"driver": "journald", "options": {"tag": self.sid}})
+        return project
+
+    def list_files(self) -> list[str]:
+        """Return the Compose file, and its override file if there is one."""
+        # With --file, Compose adds no override file by itself. A helper looks for one, because NFS may hang.
+        main = re.fullmatch(r"(.*/)(docker-)?compose\.ya?ml", self.compose_file)
+        overrides = (main[1] + name for name in _OVERRIDES) if main else ()
+        found = (path for path in overrides if not run(self.sid, ("test", "-e", path), CALL_TIMEOUT_S).code)
+        return [self.compose_file, *islice(found, 1)]
+
+    def inspect(self) -> list[Container]:
+        """Return the containers of the service."""
+        return [Container.parse(found) for found in json.loads(self.call("inspect", *self._list_own()))]
+
+    def has_succeeded(self, container: Container) -> bool:
+        """Whether the container, which has ended, has exited with 0. One that was removed has not."""
+        is_known = self.call("ps", "--all", "--quiet", f"--filter=id={container.id}", timeout_s=QUERY_TIMEOUT_S)
+        return bool(is_known) and self.call("wait", container.id, timeout_s=QUERY_TIMEOUT_S).strip() == "0"
+
+    def list_strangers(self) -> list[Stranger]:
+        """Return the containers with the service's name or Compose file that hacore has not created."""
+        pattern = f"^{self.name} "
+        if self.compose_file:  # Docker prints labels as A=B,C=D, and Podman as JSON
+            file = re.escape(normpath(self.compose_file))
+            pattern = rf'(com\.docker\.compose\.project(=|":"){self.name}|[=,"]{file})[,"]'
+        text = self.call("ps", "--all", "--format={{.Names}} {{.State}} {{json .Labels}}", timeout_s=QUERY_TIMEOUT_S)
+        return sorted(
+            Stranger(line.split()[0], not _ENDED.match(line.split()[1]), bool(_ONE_OFF.search(line)))
+            for line in text.splitlines()
+            if re.search(pattern, line) and _LABEL not in line
+        )
+
+    def remove(self, ids: Sequence[str]) -> None:
+        """Remove these containers, but not their volumes."""
+        options = ["--time=0"] if self.program == "podman" else []
+        command = "rm", "--force", *options, *ids
+        try:
+            self.call(*command)
+        except ServiceError:  # after a kill, Podman's first attempt only corrects its own state
+            self.call(*command)
+
+    def remove_all(self) -> None:
+        """Remove the containers of the service, also those of earlier starts, and its networks."""
+        if ids := self._list_own():
+            self.remove(ids)
+        if self.compose_file:
+            self.call("network", "prune", "--force", f"--filter=label=com.docker.compose.project={self.name}")
+
+    def _list_own(self) -> list[str]:
+        return self.call("ps", "--all", "--quiet", f"--filter=label={_LABEL}={self.sid}").split()
+
+    def describe_health_check(self, containers: Sequence[Container], marker: Path) -> dict[str, JSON]:
+        """Return a check that fails until the engine finds all containers healthy; {} if none has a health check."""
+        if not (ids := " ".join(container.id for container in containers if container.unhealthy_after_s)):
+            return {}
+        guard = "pidof -q dockerd &&" if self.program == "docker" else ""  # a request would start it
+        command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids, marker=marker)
+        start_period_s = max(container.unhealthy_after_s for container in containers) + CALL_TIMEOUT_S
+        return {"command": command, "interval_s": 5, "retries": 1, "start_period_s": start_period_s}
+
+    def announce(self, container: Container) -> None:
+        """Send a gratuitous ARP. The engines send none, so with macvlan a switch would keep using the old node."""
+        if _is_namespace(container.network):
+            run(self.sid, ("nsenter", f"--net={container.network}", "sh", "-c", _ANNOUNCE_SCRIPT), CALL_TIMEOUT_S)
+
+    def disconnect(self, container: Container) -> bool:
+        """Remove the addresses of a container that has ended, and return whether none is left."""
+        script = "ip link set group default down && ip address flush scope global"
+        command = "nsenter", f"--net={container.network}", "sh", "-c", script
+        return not _is_namespace(container.network) or run(self.sid, command, CALL_TIMEOUT_S).code == 0
+
+
+def _is_namespace(path: str) -> bool:
+    """Whether a network namespace other than the node's is mounted there."""
+    with suppress(FileNotFoundError):
+        found, own = Path(path).stat(), Path("/proc/self/ns/net").stat()
+        return found.st_dev == own.st_dev and found.st_ino != own.st_ino
+    return False
+
+
+_NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
+
+
+class Volume(NamedTuple):
+    """A volume or bind mount of a container."""
+
+    source: str
+    """An absolute path, the name of a volume, or "" for an anonymous volume."""
+    target: str
+    holds_data: bool
+    """False if it is read-only, or in memory."""
+
+
+class Layout(NamedTuple):
+    """The image and the volumes of a container, before it is created."""
+
+    image: str
+    volumes: list[Volume]
+
+    @classmethod
+    def of_options(cls, image: str, options: Sequence[str]) -> Layout:
+        """Read the options of ``docker run``."""
+        words = [part for word in options for part in re.split(r"(?<=^-v)=?(?=.)|^(--[\w-]+)=", word) if part]
+        return cls(image, [volume for option, value in pairwise(words) if (volume := _parse_option(option, value))])
+
+    @classmethod
+    def of_compose(cls, image: str, service: Mapping[str, Any], project: Mapping[str, Any]) -> Layout:
+        """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
+        volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
+        for mount in service.get("volumes", ()):
+            source = mount.get("source", "")
+            declared = project.get("volumes", {}).get(source, {})
+            options = declared.get("driver_opts", {})
+            directory = _get_bound_directory(options)
+            is_shared = declared.get("driver", "local") != "local" or (options and not directory)
+            holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
+            volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))
+        return cls(image, volumes)
+
+
+def _parse_option(option: str, value: str) -> Volume | None:
+    if option in {"-v", "--volume"}:
+        source, target, flags, *_ = (*value.split(":"), "") if ":" in value else ("", value, "")
+        return Volume(source, target, "ro" not in flags.split(","))
+    if option == "--tmpfs":
+        return Volume("", value.partition(":")[0], holds_data=False)
+    if option != "--mount":
+        return None
+    fields = {key: text for key, _, text in (field.partition("=") for field in value.split(","))}
+    source = fields.get("source") or fields.get("src", "")
+    target = fields.get("target") or fields.get("dst") or fields.get("destination", "")
+    is_exempt = fields.keys() & {"ro", "readonly", "volume-opt", "volume-driver"} or fields.get("type") == "tmpfs"
+    return Volume(source, target, not is_exempt)
+
+
+def _get_bound_directory(options: Mapping[str, str]) -> str:
+    """Return the directory of a volume that is only a bind mount; "" for other volumes."""
+    return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
+
+
+def _list_paths(engine: Engine, source: str) -> list[str]:
+    """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
+    if source and not source.startswith("/"):
+        with suppress(ServiceError):  # the start creates it
+            options = json.loads(engine.call("volume", "inspect", "--format={{json .Options}}", source))
+            source = _get_bound_directory(options or {})
+    if not source.startswith("/"):
+        return []
+    resolved = run(engine.sid, ("realpath", "-m", source), CALL_TIMEOUT_S)  # a helper, because NFS may hang
+    return [source, *resolved.output.splitlines()]
+
+
+def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
+    """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
+    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
+    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
+        with as_service_error(engine.sid):
+            if point := find_unmounted(path):
+                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+
+
+def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
+    """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
+    declared: dict[str, object] = {}
+    with suppress(ServiceError):  # the image may be missing
+        declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
+    targets = {volume.target.rstrip("/") for volume in layout.volumes}
+    implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
+    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
+        if not source:
+            yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
+        elif paths := _list_paths(engine, source):
+            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
+                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
+        elif not _is_shared_volume(engine, source):
+            yield f"each node has its own volume {source}, so its data does not move"
+
+
+def _is_shared_volume(engine: Engine, name: str) -> bool:
+    with suppress(ServiceError):
+        return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
+    return False

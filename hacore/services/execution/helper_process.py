@@ -1,0 +1,288 @@
+"""Run helper programs with a timeout: systemctl, resource agents, qm.
+
+A helper runs in a session of its own. At the deadline its process group gets SIGTERM, and SIGKILL GRACE_S later. A
+helper may leave a daemon behind that inherited its output, so :func:`run` waits for the exit of the helper, not for the
+end of its pipes.
+"""
+
+from __future__ import annotations
+
+import os
+import selectors
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from hacore.core.operations.driver import ServiceError
+from hacore.linux import cgroup_exec, process_search, procfs
+from hacore.linux.clock import now_s
+from hacore.linux.own_process import ordinary_priority_prefix
+from hacore.linux.procfs import Process, TreeKill, open_pidfd
+from hacore.linux.tasks import use_all_cores
+from hacore.services.execution import CancelledError, current_operation, raise_if_cancelled
+
+SIGNAL_WAIT_S = 0.3
+"""How long orphans get to exit after each signal. It is short because the killed LRM's deadline is running."""
+POLL_INTERVAL_S = 0.005
+MUST_FINISH_VARIABLE = "HACORE_MUST_FINISH"
+"""A driver sets this to 1 for a command that the next LRM must not kill, because another daemon would continue it."""
+
+_MARK_SCRIPT = """[ "$PPID" = "$0" ] && read -r hacore_stat < /proc/self/stat || exit 126
+mark() { HACORE_COMMAND="$HACORE_COMMAND $1 ${22}"; }; mark $hacore_stat; exec "$@"
+"""
+
+
+def mark_command(home: Path) -> tuple[list[str], dict[str, str]]:
+    """Return the command prefix and the environment variable with which :func:`find_commands` finds a command."""
+    return ["/bin/sh", "-c", _MARK_SCRIPT, str(os.getpid())], {"HACORE_COMMAND": str(home)}
+
+
+def find_commands(home: Path) -> list[Process]:
+    """Return the first process of each command that runs for the node whose files are below ``home``."""
+    return [
+        process
+        for process in process_search.processes_newest_first()
+        if process.session == process.pid
+        and any(
+            process_search.with_environment([process], os.fsencode(f"HACORE_COMMAND={home}{identity}"))
+            for identity in ("", f" {process.pid} {process.start_ticks}")
+        )
+        and process_search.is_from_trusted_user(process)
+    ]
+
+
+def kill_command(pid: int) -> None:
+    """Kill a child that is not reaped yet, its descendants and its process group; return only when all are gone."""
+    tree = TreeKill.of_tree(pid)
+    while not tree.step():
+        time.sleep(POLL_INTERVAL_S)
+    while _list_process_groups({pid}):
+        os.killpg(pid, signal.SIGKILL)
+        time.sleep(POLL_INTERVAL_S)
+
+
+class Orphans:
+    """The commands that earlier LRMs of the node whose files are below ``home`` have left."""
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._left: list[Process] = []
+        """Remembered because they cannot be found again once the first process of their command has ended."""
+
+    def end(self) -> bool:
+        """Send SIGTERM and then SIGKILL to their process groups; return whether none is left. Raises OSError."""
+        found = [command for command in find_commands(self._home) if command.parent != os.getpid()]
+        if process_search.with_environment(found, f"{MUST_FINISH_VARIABLE}=1".encode()):
+            return False
+        sessions = {process.session for process in (*found, *filter(procfs.is_alive, self._left))}
+        self._left = _list_process_groups(sessions) if sessions else []
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            for session in {process.session for process in self._left}:
+                with suppress(ProcessLookupError):
+                    os.killpg(session, number)
+            until_s = now_s() + SIGNAL_WAIT_S
+            while self._left and now_s() < until_s:
+                time.sleep(POLL_INTERVAL_S)
+                self._left = _list_process_groups(sessions)
+        return not self._left
+
+
+def _list_process_groups(sessions: Collection[int]) -> list[Process]:
+    """Return the processes in the process groups of commands. Each has the same number as its session."""
+    found = []
+    for process in process_search.processes_newest_first():
+        with suppress(ProcessLookupError):
+            if process.session in sessions and os.getpgid(process.pid) == process.session:
+                found.append(process)
+    return found
+
+
+GRACE_S = 2.0
+"""Time from SIGTERM to SIGKILL, in which a helper can clean up."""
+KILL_WAIT_S = 1.0
+"""How long to wait for a helper's exit after SIGKILL: it may be in an uninterruptible sleep."""
+CANCEL_POLL_INTERVAL_S = 0.02
+WATCH_INTERVAL_S = 1.0
+OUTPUT_CAP_BYTES = 1024 * 1024
+"""Of longer output, only the last part is kept."""
+OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
+
+_CHOOM_COMMAND = ["choom", "-n", "0", "--"]
+# If the kernel refuses, the cgroup is removed: without one, processes are found by their environment.
+_ENTER_CGROUP_COMMAND = ["/bin/sh", "-c", '{ echo 0 > "$0" || rmdir "${0%/*}"; } 2> /dev/null; exec "$@"']
+
+# Variables that systemd sets for this daemon alone (systemd.exec(5), sd_notify(3)).
+_OWN_VARIABLES = {
+    "NOTIFY_SOCKET",
+    "WATCHDOG_USEC",
+    "WATCHDOG_PID",
+    "LISTEN_PID",
+    "LISTEN_FDS",
+    "LISTEN_FDNAMES",
+    "MAINPID",
+}
+_OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDENTIALS_DIRECTORY", "RUNTIME_DIRECTORY"}
+
+
+class HelperTimeoutError(ServiceError):
+    """A helper has not exited in time."""
+
+    def __init__(self, text: str, session: int = 0, output: str = "", errors: str = "") -> None:
+        super().__init__(text)
+        self.session, self.output, self.errors = session, output, errors
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessResult:
+    """How a helper ended: its exit code (or minus the signal that ended it), and its output."""
+
+    code: int
+    output: str
+    errors: str
+
+    @property
+    def reason(self) -> str:
+        """Its last line of output, and its exit code."""
+        lines = (self.errors.strip() or self.output.strip()).splitlines()
+        return f"{lines[-1].strip()} (exit code {self.code})" if lines else f"exit code {self.code}"
+
+
+def run(
+    sid: str,
+    command: Sequence[str],
+    timeout_s: float,
+    variables: Mapping[str, str] | None = None,
+    cgroup: Path | None = None,
+    *,
+    leaves_daemons: bool = False,
+    kills_rest: bool = False,
+    watch: Callable[[], None] = lambda: None,
+) -> ProcessResult:
+    """Run a helper until it exits, with ``variables`` added to the environment, in the control group whose file
+    cgroup.procs is ``cgroup``. Daemons that the helper leaves are kept in the cgroup if ``leaves_daemons`` is set.
+    With ``kills_rest``, what the helper leaves in its process group is killed. ``watch`` is called once per
+    WATCH_INTERVAL_S, and ends the helper early by raising :class:`ServiceError`.
+
+    Raises :class:`ServiceError`, about ``sid``, if it cannot be run or has not exited within ``timeout_s``. Its task
+    may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
+    """
+    raise_if_cancelled()
+    use_all_cores()
+    operation = current_operation()
+    mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
+    try:
+        reset_prefix = [*_oom_prefix(), *ordinary_priority_prefix()]
+        child = subprocess.Popen(
+            [*mark_prefix, *reset_prefix, *_cgroup_prefix(cgroup, leaves_daemons=leaves_daemons), *command],
+            env=clean_environment() | dict(variables or {}) | mark,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise ServiceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
+    assert child.stdout
+    assert child.stderr
+    received = {child.stdout: b"", child.stderr: b""}
+    pidfd = open_pidfd(child.pid)
+    try:
+        if not _watch_until_exit(child.pid, pidfd, received, timeout_s, watch):
+            _terminate(child.pid, pidfd, received)
+            text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
+            output, errors = (data.decode(errors="replace") for data in received.values())
+            raise HelperTimeoutError(text, child.pid, output, errors)
+        if kills_rest:
+            with suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+        child.wait()
+    except CancelledError:
+        kill_command(child.pid)
+        raise
+    finally:
+        child.poll()
+        for file in received:
+            file.close()
+        os.close(pidfd)
+    output, errors = (data.decode(errors="replace") for data in received.values())
+    return ProcessResult(child.returncode, output, errors)
+
+
+def clean_environment() -> dict[str, str]:
+    """Return this daemon's environment without the variables that are meant for the daemon alone."""
+    return {name: value for name, value in os.environ.items() if name not in _OWN_VARIABLES}
+
+
+def _oom_prefix() -> list[str]:
+    """Return the command prefix that makes a helper killable by the OOM killer, from which this daemon may be
+    exempt."""
+    return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
+
+
+def _cgroup_prefix(cgroup: Path | None, *, leaves_daemons: bool) -> list[str]:
+    """Return the command prefix that puts a helper into a control group."""
+    if cgroup is None:
+        return []
+    keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)] if leaves_daemons else []
+    return [*_ENTER_CGROUP_COMMAND, str(cgroup), *keep_daemons]
+
+
+def _watch_until_exit(
+    pid: int, pidfd: int, output: dict[IO[bytes], bytes], within_s: float, watch: Callable[[], None]
+) -> bool:
+    """Like :func:`_read_until_exit`, with regular calls of ``watch``."""
+    until_s = now_s() + within_s
+    while not _read_until_exit(pidfd, output, min(WATCH_INTERVAL_S, until_s - now_s())):
+        if now_s() >= until_s:
+            return False
+        try:
+            watch()
+        except ServiceError:
+            _terminate(pid, pidfd, output)
+            raise
+    return True
+
+
+def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float) -> bool:
+    """Collect the helper's output until it exits; False if it has not exited within ``within_s``."""
+    until_s = now_s() + within_s
+    with selectors.DefaultSelector() as events:
+        events.register(pidfd, selectors.EVENT_READ)
+        for file in output:
+            os.set_blocking(file.fileno(), False)
+            events.register(file, selectors.EVENT_READ)
+        while True:
+            ready = events.select(min(CANCEL_POLL_INTERVAL_S, max(0.0, until_s - now_s())))
+            raise_if_cancelled()
+            # The exit is checked before the pipes are read, so they hold all that was written before it.
+            has_exited = any(key.fileobj == pidfd for key, _ in ready)
+            for file in output:
+                if not _read_available(file, output) and file in events.get_map():
+                    events.unregister(file)
+            if has_exited:
+                return True
+            if now_s() >= until_s:
+                return False
+
+
+def _read_available(file: IO[bytes], output: dict[IO[bytes], bytes]) -> bool:
+    """Read what is in the pipe, OUTPUT_CAP_BYTES at most; False at its end."""
+    with suppress(BlockingIOError):
+        data = os.read(file.fileno(), OUTPUT_CAP_BYTES)
+        output[file] = (output[file] + data)[-OUTPUT_CAP_BYTES:]
+        return data != b""
+    return True
+
+
+def _terminate(pid: int, pidfd: int, output: dict[IO[bytes], bytes]) -> None:
+    """End the helper's process group. It is reaped only afterwards, so its number cannot have been reused."""
+    for number, wait_s in ((signal.SIGTERM, GRACE_S), (signal.SIGKILL, KILL_WAIT_S)):
+        with suppress(ProcessLookupError):
+            os.killpg(pid, number)
+        _read_until_exit(pidfd, output, wait_s)

@@ -1,0 +1,217 @@
+"""Resources that a service may hold without any process: mounted file systems and configured addresses.
+
+Agents report "not running" and "stopped" also when they have looked in the wrong place: the address is on another
+interface, or the disk is mounted in another namespace. The kernel is asked instead, after each stop and whenever an
+agent reports "not running". :data:`CHECKS` lists the agents for which that is done.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Protocol
+
+from hacore.core.operations.driver import ServiceError
+from hacore.linux import process_search, procfs
+from hacore.linux.procfs import Mount
+from hacore.services.execution.helper_process import run
+
+CALL_TIMEOUT_S = 10.0
+"""How long a disk or the program ``ip`` may take to answer."""
+TRUE_WORDS = {"yes", "true", "1", "ja", "on"}
+"""The words that agents take for true (ocf_is_true)."""
+
+Parameters = Mapping[str, str]
+
+_BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
+"""How the agent Filesystem is told the id or label of a disk."""
+
+# In a process of its own, because a broken disk may never answer. Ends with the number of the error.
+_OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcept OSError as e: sys.exit(e.errno)"
+
+
+class HeldResourceCheck(Protocol):
+    """Asks the kernel whether this node holds the resource of a service."""
+
+    def get_name(self, parameters: Parameters) -> str:
+        """Return the address or mount point, as the kernel writes it."""
+
+    def find_holder(self, sid: str, parameters: Parameters) -> str:
+        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
+
+    def release(self, sid: str, parameters: Parameters) -> None:
+        """Release the resource by force, if that is possible without harm."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddressCheck:
+    """An IP address, on any interface. ``parameter`` is the agent's parameter that contains it."""
+
+    parameter: str
+
+    def get_name(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.get_name`."""
+        try:
+            return str(ip_address(parameters.get(self.parameter, "").partition("/")[0]))
+        except ValueError:  # the agent refuses it, too
+            return ""
+
+    def find_holder(self, sid: str, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.find_holder`."""
+        found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
+        return " and ".join(found)
+
+    def release(self, sid: str, parameters: Parameters) -> None:
+        """Remove the address from all interfaces."""
+        for interface, address in self._find(sid, parameters):
+            _run_ip(sid, parameters, "address", "delete", address, "dev", interface)
+
+    def _find(self, sid: str, parameters: Parameters) -> list[tuple[str, str]]:
+        """Return the interfaces that have the address, and the address with its prefix length on each."""
+        namespace = parameters.get("network_namespace")
+        if namespace and not Path("/run/netns", namespace).exists():
+            return []
+        if not (wanted := self.get_name(parameters)):
+            return []
+        # With lvs_support a stopped address remains on the loopback interface, where it is not announced.
+        may_be_on_loopback = parameters.get("lvs_support", "").lower() in TRUE_WORDS
+        return [
+            (interface["ifname"], f"{address['local']}/{address['prefixlen']}")
+            for interface in json.loads(_run_ip(sid, parameters, "-json", "address", "show"))
+            for address in interface.get("addr_info", ())
+            if "local" in address and str(ip_address(address["local"])) == wanted
+            if not (may_be_on_loopback and interface["link_type"] == "loopback")
+        ]
+
+
+class MountCheck:
+    """A mounted file system: its disk, or its mounts in all namespaces if it has none."""
+
+    def get_name(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.get_name`."""
+        return os.path.normpath(parameters.get("directory", ""))
+
+    def find_holder(self, sid: str, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.find_holder`."""
+        source, directory = parameters.get("device", ""), parameters.get("directory", "")
+        device = _find_disk(source)
+        if device.is_block_device():
+            error = _open_exclusively(sid, device)
+            if error == errno.EBUSY:
+                return _find_disk_user(device)
+            return _find_mounted_disk(directory) if error else ""
+        if source.startswith("/dev/") or _BY_ID.fullmatch(source):
+            return _find_mounted_disk(directory)
+        return _find_mount(source, directory)
+
+    def release(self, sid: str, parameters: Parameters) -> None:
+        """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""
+
+
+CHECKS: Mapping[str, HeldResourceCheck] = {
+    "heartbeat:Filesystem": MountCheck(),
+    "heartbeat:IPaddr": AddressCheck("ip"),
+    "heartbeat:IPaddr2": AddressCheck("ip"),
+    "heartbeat:IPv6addr": AddressCheck("ipv6addr"),
+}
+PINGING_AGENTS = {"heartbeat:IPv6addr"}
+"""The agents whose monitor also finds the address on other nodes, so that only the kernel shows whether it is here."""
+
+
+def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
+    """Whether the network interface exists, is up and has a carrier. Raises :class:`ServiceError`."""
+    links = json.loads(_run_ip(sid, parameters, "-json", "link", "show"))
+    return any(
+        interface in {link["ifname"], *link.get("altnames", ())} and "LOWER_UP" in link["flags"] for link in links
+    )
+
+
+def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
+    namespace = parameters.get("network_namespace")
+    options = ("-netns", namespace) if namespace else ()
+    command = ("ip", *options, *arguments)
+    result = run(sid, command, CALL_TIMEOUT_S)
+    if result.code != 0:
+        raise ServiceError(f"{sid}: {' '.join(command)}: {result.reason}")
+    return result.output
+
+
+def _find_disk(device: str) -> Path:
+    """Return the path of the disk that the agent's parameter ``device`` names; any other path if it names none."""
+    if by_id := _BY_ID.fullmatch(device):
+        return Path("/dev/disk", "by-label" if by_id[1] else "by-uuid", by_id[2])
+    for file in Path("/sys/block").glob("loop*/loop/backing_file"):  # an image that is mounted with the option loop
+        if (procfs.read_file(str(file)) or b"").rstrip(b"\n") == os.fsencode(device):
+            return Path("/dev", file.parts[3])
+    # Only paths below /dev are examined: a directory on a file server that is down may never answer.
+    return Path(device if device.startswith("/dev/") else os.devnull)
+
+
+def _open_exclusively(sid: str, disk: Path) -> int:
+    """Return 0 or the number of the error. EBUSY: the disk is mounted in any namespace, even if only an open file keeps
+    it so, or is used by the kernel."""
+    command = (sys.executable, "-I", "-S", "-c", _OPEN_EXCLUSIVELY, str(disk))
+    return run(sid, command, CALL_TIMEOUT_S).code
+
+
+def _find_disk_user(disk: Path) -> str:
+    """Return where the disk is mounted, or which processes use it though it is no longer mounted."""
+    number = disk.stat().st_rdev
+    names = {f"{os.major(number)}:{os.minor(number)}", str(disk), str(disk.resolve())}
+    for owner, mounts in _mount_tables():
+        for mount in mounts:
+            if names & {mount.device, mount.source}:
+                return f"{disk} is mounted on {mount.point}{owner}"
+    pids = sorted(process_search.with_open_files(process_search.running_processes().values(), number))
+    users = ", ".join(map(process_search.describe, pids)) or "the kernel (see lsblk)"
+    return f"{disk} is not mounted, but in use by {users}"
+
+
+def _find_mounted_disk(directory: str) -> str:
+    """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
+    read the disk. The directory is all that is known of such a disk."""
+    for owner, mounts in _mount_tables():
+        for mount in mounts:
+            if mount.point == directory and mount.source.startswith("/dev/"):
+                return f"{mount.source} is mounted on {directory}{owner}"
+    return ""
+
+
+def _find_mount(source: str, directory: str) -> str:
+    """Return where a network file system or bind mount is still mounted; "" if nowhere."""
+    own = procfs.read_own_mounts()
+    is_bind = source.startswith("/") and not source.startswith("//")
+    if not is_bind and ":" not in source and "/" not in source:
+        return ""  # tmpfs and the like exist on this machine only
+    origin = locate(source, own) if is_bind else ("", "")
+    own_points = {mount.point for mount in own} - {directory}
+    for owner, mounts in _mount_tables():
+        for mount in mounts:
+            if is_bind:
+                is_same = mount.point == directory and (mount.device, mount.root) == origin
+            else:  # the same file system may be mounted elsewhere for other purposes, which all namespaces copy
+                is_same = mount.source == source.rstrip("/") and mount.point not in own_points
+            if is_same:
+                return f"{source} is mounted on {mount.point}{owner}"
+    return ""
+
+
+def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
+    """Return the file system of ``path``, and its path there."""
+    mount = procfs.find_mount(path, mounts)
+    assert mount, "a table has the root"
+    return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
+
+
+def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
+    """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
+    for pid, mounts in procfs.read_mount_tables():
+        owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
+        yield owner, mounts

@@ -1,0 +1,265 @@
+"""This machine as the host of operations on services: its start records, and its package manager."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from urllib.parse import unquote
+
+import msgspec
+
+from hacore.core.evidence.observations import Observations, PackageActivity, PendingWrites
+from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
+from hacore.core.operations.host import ServiceHost, StartRecords
+from hacore.core.operations.service import Service
+from hacore.core.protocol.requests import EmitEvent
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.file_locks import is_locked
+from hacore.linux.netlink import list_server_ports
+from hacore.linux.procfs import read_bytes
+from hacore.linux.tasks import share_calls
+from hacore.services import registry, systemctl
+from hacore.services.execution import pause
+from hacore.services.pending_writes import observe_storage
+from hacore.services.service_processes import service_file
+
+
+class _Record(msgspec.Struct):
+    boot: str
+    config: dict[str, object]
+
+
+class StartedConfigs(StartRecords):
+    """The records of one node, one file per service. A service has at most one worker, so no file needs a lock."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self._unsaved: dict[str, Config | None] = {}
+        """The changes that the disk has rejected. They count until this process ends."""
+
+    def path(self, sid: str) -> Path:
+        """Return the file that has the record of this service."""
+        return service_file(self.home, sid, ".started")
+
+    def locate(self, sid: str) -> str:
+        return str(self.path(sid))
+
+    def is_saved(self, sid: str) -> bool:
+        return sid not in self._unsaved
+
+    def list_sids(self) -> list[str]:
+        return [*self._unsaved, *(unquote(path.stem) for path in self.path("").parent.glob("*.started"))]
+
+    def list_started(self) -> tuple[str, ...]:
+        """Return the services that have a record of this boot, or one that cannot be read."""
+
+        def is_started(sid: str) -> bool:
+            with suppress(ServiceError):
+                return self.read(sid) is not None
+            return True
+
+        return tuple(filter(is_started, sorted({*self.list_sids()})))
+
+    def read(self, sid: str) -> Config | None:
+        with suppress(KeyError):
+            return self._unsaved[sid]
+        try:
+            record = msgspec.json.decode(read_bytes(self.path(sid)), type=_Record)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except (OSError, ValueError, msgspec.DecodeError) as problem:
+            raise ServiceError(f"{sid}: cannot read {self.path(sid)}: {problem}") from problem
+        return record.config if record.boot == boot_id() else None
+
+    def write(self, sid: str, config: Config) -> None:
+        path = self.path(sid)
+        try:
+            make_private_directory(path.parent)
+            replace_private(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
+        except OSError as problem:
+            self._unsaved[sid] = config
+            raise ServiceError(f"{sid}: cannot write {path}: {problem}") from problem
+        self._unsaved.pop(sid, None)
+
+    def remove(self, sid: str) -> None:
+        """Remove the record, at least for this process."""
+        # A file that cannot be removed only causes another stop later.
+        try:
+            self.path(sid).unlink(missing_ok=True)
+            self._unsaved.pop(sid, None)
+        except OSError:
+            self._unsaved[sid] = None
+
+    def is_part_started(self, part: Part) -> bool:
+        try:
+            return self._get_part_path(part).read_bytes() == boot_id().encode()
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
+
+    def write_part(self, part: Part) -> None:
+        with as_service_error(part.sid):
+            make_private_directory(self._get_part_path(part).parent)
+            replace_private(self._get_part_path(part), boot_id().encode())
+
+    def remove_part(self, part: Part) -> None:
+        with suppress(OSError):
+            self._get_part_path(part).unlink()
+
+    def _get_part_path(self, part: Part) -> Path:
+        return service_file(self.home, part.sid, ".member")
+
+
+DPKG_PAUSE_S = 5.0
+"""For how long after a run of dpkg another one is expected. A run may also be over before a probe sees its stop."""
+_FINISHED_STATES = (" installed", " not-installed", " config-files")
+_REMOVAL_STATES = ("deinstall ok half-configured", "purge ok half-configured")
+
+
+def _locate_dpkg() -> Path:
+    """Return the directory of dpkg's database, as dpkg itself chooses it."""
+    return Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"))
+
+
+@share_calls
+def _read_dpkg() -> tuple[bool, list[dict[str, str]], bool]:
+    """Return whether dpkg is locked, the entries of its unfinished packages, and whether it has just worked."""
+    database = _locate_dpkg()
+    # apt keeps the first lock between its runs of dpkg. Without a lock, nothing will finish an unfinished package.
+    has_lock = is_locked(database / "lock-frontend", 0) or is_locked(database / "lock", 0)
+    unfinished = _list_unfinished(database) if has_lock else []
+    return has_lock, unfinished, abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
+
+
+def _observe_dpkg(sid: str) -> PackageActivity | None:
+    """Read dpkg's database without taking its locks, which would make apt fail. Raises OSError."""
+    has_lock, unfinished, has_just_worked = _read_dpkg()
+    if not (has_lock or has_just_worked):
+        return None
+    relations = ",".join(entry.get(field, "") for entry in unfinished for field in ("Depends", "Pre-Depends"))
+    removes_hacore = any(entry["Package"] == "hacore" and entry["Status"] in _REMOVAL_STATES for entry in unfinished)
+    return PackageActivity(
+        unfinished={entry["Package"] for entry in unfinished},
+        dependencies={*re.findall(r"(?:^|[,|]) *([\w.+-]+)", relations)},
+        has_just_worked=has_just_worked,
+        may_wait_for_hacore=removes_hacore or (bool(unfinished) and _is_machine_stopping(sid)),
+    )
+
+
+def _list_unfinished(database: Path) -> list[dict[str, str]]:
+    """Return the entries in the journal of the current run, and those that earlier runs have left unfinished."""
+    entries = []
+    for path in database.glob("updates/[0-9]*"):
+        with suppress(FileNotFoundError):  # dpkg has merged it into the status, which is therefore read last
+            entries += _read_entries(path)
+    return [*entries, *_read_unfinished(database, _identify_status(database))]
+
+
+def _identify_status(database: Path) -> tuple[int, int]:
+    """Return a key for caches, which changes whenever dpkg replaces its status file."""
+    about = (database / "status").stat()
+    return about.st_ino, about.st_mtime_ns
+
+
+@lru_cache(maxsize=1)
+def _read_unfinished(database: Path, _version: tuple[int, int]) -> list[dict[str, str]]:
+    return [entry for entry in _read_entries(database / "status") if not entry["Status"].endswith(_FINISHED_STATES)]
+
+
+def _read_entries(path: Path) -> list[dict[str, str]]:
+    stanzas = path.read_text(errors="replace").split("\n\n")
+    entries = (dict(re.findall(r"^([\w-]+): (.*)", stanza, re.MULTILINE)) for stanza in stanzas)
+    return [entry for entry in entries if entry.keys() >= {"Package", "Status"}]
+
+
+@lru_cache(maxsize=1024)
+def _find_owners(database: Path, _version: tuple[int, int], files: tuple[str, ...]) -> frozenset[str]:
+    """Return the packages that list any of the files, with or without /usr, or the target of its link."""
+    paths = {shutil.which(file) or file for file in files}
+    paths = {path for path in paths if path.startswith("/") and not Path(path).is_dir()}  # packages share directories
+    paths |= {os.path.realpath(path) for path in paths}
+    lines = [os.fsencode(f"\n{prefix}{path.removeprefix('/usr')}\n") for path in paths for prefix in ("", "/usr")]
+    owners = set()
+    for listing in database.glob("info/*.list"):
+        with suppress(FileNotFoundError):
+            content = listing.read_bytes()
+            if any(line in content for line in lines):
+                owners.add(listing.stem.partition(":")[0])
+    return frozenset(owners)
+
+
+def list_conffiles(file: str) -> list[str]:
+    """Return the configuration files of the package that has this file; none without dpkg."""
+    database, conffiles = _locate_dpkg(), list[str]()
+    with suppress(FileNotFoundError):
+        for package in _find_owners(database, _identify_status(database), (file,)):
+            for listing in (*database.glob(f"info/{package}.conffiles"), *database.glob(f"info/{package}:*.conffiles")):
+                conffiles += re.findall(r"^/.*", listing.read_text(), re.MULTILINE)
+    return conffiles
+
+
+def _is_machine_stopping(sid: str) -> bool:
+    with suppress(ServiceError):
+        return systemctl.call(sid, "show", "--property=SystemState", "--value").strip() == "stopping"
+    return False
+
+
+class LocalHost(ServiceHost):
+    """The node ``node``, whose files are below ``home``. It has no log and no store; an LRM adds both."""
+
+    started: StartedConfigs
+
+    def __init__(self, home: Path, node: str) -> None:
+        self.home, self.node = home.resolve(), node
+        self.started = StartedConfigs(self.home)
+
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        return registry.list_parts(sid, config)
+
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        return registry.list_exclusive_uses(sid, config)
+
+    def get_driver(self, sid: str) -> ServiceDriver:
+        return registry.find_driver(sid)(self.home, self.node, self.emit)
+
+    def list_server_ports(self) -> Collection[int]:
+        with suppress(OSError):  # the answers of servers then count as writes
+            return list_server_ports()
+        return ()
+
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+        return observe_storage(sid, server_ports, is_urgent=is_urgent) or [PendingWrites("")]
+
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        with suppress(OSError):  # the machine has no dpkg, or this user may not open its locks
+            return _observe_dpkg(sid)
+        return None
+
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        database = _locate_dpkg()
+        return _find_owners(database, _identify_status(database), files)
+
+    def require_current(self, parts: Iterable[Part]) -> None:
+        """Check nothing, because only the store shows which replica is current."""
+
+    def read_clock_s(self) -> float:
+        return now_s()
+
+    def pause(self, duration_s: float) -> None:
+        pause(duration_s)
+
+    def emit(self, event: EmitEvent) -> None:
+        """Discard the event."""
+
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Discard the problem."""
+
+
+def open_service(sid: str, config: Config, home: Path, node: str) -> Service:
+    """Return a service of the node whose files are below ``home``. Raises :class:`ServiceError`."""
+    return Service(LocalHost(home, node), sid, config)

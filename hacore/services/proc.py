@@ -1,0 +1,409 @@
+"""Services of type ``proc``: a command that hacore runs on this node itself, without a service manager.
+
+Theory of operation. Whether a service runs is not recorded in any state file, because a starter may be killed between
+starting the service and writing the record. Instead, its processes are found as
+:mod:`hacore.services.service_processes` describes.
+
+The service works while its main process lives, and has ended when all its processes have.
+
+A service counts as running from the moment when it can no longer be kept from starting: while the *launch* lock is
+taken. The starter takes it and then spawns the launcher, which inherits the open file description. If the starter is
+killed before the spawn, the kernel drops the lock; if after it, the launcher holds it until it executes the service's
+command, and by then the service can be found. The service does not inherit the lock, because it could pass the
+descriptor on to any process.
+
+The *start-stop* lock, on another byte of the same file, admits one starter or stopper at a time. It is closed on exec,
+so no launcher inherits it. Therefore, if the holder of the start-stop lock finds the launch lock taken, a launcher
+holds that, not another starter.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import select
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from operator import attrgetter
+from pathlib import Path
+from typing import Annotated, ClassVar
+
+from msgspec import Meta, field
+
+from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
+from hacore.core.evidence.readiness import Requirement
+from hacore.core.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Packaged,
+    ServiceError,
+    Starters,
+    as_service_error,
+    get_duration_s,
+)
+from hacore.linux import file_locks, procfs
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import make_private_directory, open_lock_file
+from hacore.linux.tasks import share_calls
+from hacore.services import requirements, starters
+from hacore.services.execution import await_turn, launch, raise_if_cancelled, wait_until
+from hacore.services.execution.helper_process import clean_environment
+from hacore.services.footprint import MAX_SETTLE_S, Footprint
+from hacore.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
+from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
+
+START_STOP_BYTE = 1
+"""The byte of a service's lock file that starters and stoppers lock."""
+START_STOP_WAIT_S = 5.0 + MAX_SETTLE_S
+"""How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
+EXEC_WAIT_S = 10.0
+"""How long a start waits for the exec of the command, which may be on a disk that hangs."""
+MIN_UPTIME_S = 0.3
+"""A service that exits sooner than this after its start counts as failed to start."""
+LOG_EXCERPT_BYTES = 500
+MAX_DELEGATING_STARTS = 4
+"""How many commands that seem to start a container, mount a disk or the like may start at the same time."""
+
+# A busy engine would create a container only after its start, and it would seem to belong to another service.
+_delegating_starts = threading.Semaphore(MAX_DELEGATING_STARTS)
+
+# The launcher inherits descriptors from here on; a spawn replaces those below.
+_FIRST_FD = 3
+
+# Ignored and blocked signals stay so across exec: the service must not inherit this daemon's settings.
+_RESET_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+
+# Children of this process that may have to be reaped. Global, because resources are created for each request.
+_children: set[int] = set()
+
+
+class ProcSettings(TypeSettings, frozen=True):
+    """The settings of a ``proc`` service."""
+
+    command: Annotated[str | list[str], Meta(description="a shell command line or a list of strings")]
+    directory: AbsolutePath = "/"
+    environment: Environment = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        is_empty = not self.command.strip() if isinstance(self.command, str) else not any(self.command[:1])
+        if is_empty:
+            raise ValueError("'command' is empty")
+
+    @property
+    def words(self) -> list[str]:
+        """The program and its arguments."""
+        return ["/bin/sh", "-c", self.command] if isinstance(self.command, str) else self.command
+
+    @property
+    def shell_word(self) -> str:
+        """The first word of a shell command line, if it is a plain word."""
+        word = isinstance(self.command, str) and re.match(r"\s*([\w./][\w./+-]*)(?=\s|$)", self.command)
+        return word[1] if word else ""
+
+
+class ProcessDriver(Inspectable, Packaged):
+    """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
+    logs.
+
+    A service gets its id in the environment variable HACORE_SID, and the node in HACORE_NODE_NAME.
+    """
+
+    usage = (
+        "proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the",
+        "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
+        "              --command TEXT; directory, environment.NAME",
+    )
+    is_identified_by_config = False
+    stop_timeout_s: ClassVar[float] = 10.0
+    works_while_alive = True
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` if no service could be started from this configuration."""
+        ProcSettings.parse(sid, config)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return nothing: only its id identifies a command."""
+        return []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: the launcher is one of the service's processes."""
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ServiceDriver.check_containment`."""
+        with as_service_error(sid):
+            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        return ServiceProcesses(self.home, sid).cgroup.path
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the program with which the command begins."""
+        command = ProcSettings.parse(sid, config).command
+        words = command.strip().removeprefix("exec ").split() if isinstance(command, str) else command
+        return Software(tuple(words[:1]))
+
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield its directory, its secrets, and what its command and its variables name."""
+        settings = ProcSettings.parse(sid, config)
+        _, directory, variables = _describe_start(settings)
+        yield Requirement("path", directory, is_certain=True)
+        yield from requirements.list_secrets(settings.environment.values())
+        yield from requirements.list_command_requirements(sid, settings.command, directory, variables.get("PATH"))
+        yield from requirements.list_named_paths(" ".join(variables.values()))
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search the containers and guests that the command names, and those that it has started."""
+        settings = ProcSettings.parse(sid, config)
+        with as_service_error(sid):
+            named = starters.check_commands(*_describe_start(settings))
+            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the launch or the main process; if there is neither, all that may be left of the service."""
+        _reap()
+        if file_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
+            return [PendingStart()]
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        # If the record was lost with its disk, the oldest process is the main process most likely.
+        main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
+        if main and procfs.is_alive(main):
+            return [MainProcess(is_alive=True, pid=main.pid)]
+        remains: Observations = [processes.observe(), *self._footprint(sid, config).list_leftovers()]
+        return [MainProcess(is_alive=False), *remains] if main else remains
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return what hacore has left running here."""
+        # Without a mark, the scan of all processes is saved.
+        return self.observe(sid, config) if self._file(sid, ".mark").exists() else []
+
+    def _has_processes(self, sid: str) -> bool:
+        _reap()
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        return processes.is_main_alive() or processes.find_remaining() is not None
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
+        settings, log = ProcSettings.parse(sid, config), self._file(sid, ".log")
+        log_start = log.stat().st_size if log.exists() else 0
+        with as_service_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
+            if self._has_processes(sid):
+                return
+            ServiceProcesses(self.home, sid).forget()
+            self._check_command(sid, settings)
+            raise_if_cancelled()
+            footprint = self._footprint(sid, config)
+            requests = starters.find_requests(*_describe_start(settings))
+            turn = _delegating_starts if requests else nullcontext()
+            with await_turn(turn), footprint.watch_start(requests=requests):
+                with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
+                    if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
+                        self._launch(sid, settings, launch_fd)
+                processes = ServiceProcesses(self.home, sid)
+                footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
+            if not processes.is_main_alive():
+                advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
+                raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
+        timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
+        with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
+            processes = ServiceProcesses(self.home, sid)
+            processes.restore_mark()
+            footprint, until_s = self._footprint(sid, config), now_s() + timeout_s
+            footprint.begin_stop(processes.find_pids())
+            was_orderly = processes.terminate(timeout_s)
+            if (survivors := _kill(processes)).found:
+                return [survivors]
+            return [survivors, *footprint.finish_stop(until_s, was_orderly=was_orderly)]
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        """See :meth:`ServiceDriver.kill`. Does not wait for other starters and stoppers."""
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        if (survivors := _kill(processes)).found:
+            return [survivors]
+        return [survivors, *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
+
+    def find_output(self, sid: str, config: Config) -> Path:
+        """Return the file with its standard output and standard error."""
+        return self._file(sid, ".log")
+
+    # ------------------------------------------------------------------------------------------------- names and locks
+
+    def _footprint(self, sid: str, config: Config) -> Footprint:
+        return Footprint(self.home, sid, str(config.get("command", "")))
+
+    def _file(self, sid: str, suffix: str) -> Path:
+        return service_file(self.home, sid, suffix)
+
+    @contextmanager
+    def _start_stop_lock(self, sid: str, wait_s: float) -> Iterator[None]:
+        """Keep out all other starters and stoppers of this service, in this process or another."""
+        path = self._file(sid, ".lock")
+        make_private_directory(path.parent)
+        with _move_fd(open_lock_file(path)) as lock_fd:
+            if not wait_until(lambda: file_locks.try_lock(lock_fd, START_STOP_BYTE), wait_s, 0.01):
+                raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
+            try:
+                yield
+            finally:
+                # Not just closed: another thread's child may have a copy until it has executed its program.
+                file_locks.unlock(lock_fd, START_STOP_BYTE)
+
+    # ------------------------------------------------------------------------------------------------- start
+
+    def _variables(self, sid: str, settings: ProcSettings) -> dict[str, str]:
+        own = {name: read_text(sid, value) for name, value in settings.environment.items()}
+        return {**clean_environment(), **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
+
+    def _check_command(self, sid: str, settings: ProcSettings) -> None:
+        """Check that the shell finds the command. Otherwise the shell itself would start, and the service would fail
+        later."""
+        if settings.shell_word in {"", "exec"} or not Path(settings.directory).is_dir():
+            return  # a missing directory is reported by the launch
+        try:
+            result = subprocess.run(
+                ["/bin/sh", "-c", 'command -v "$1"', "sh", settings.shell_word],
+                cwd=settings.directory,
+                env=self._variables(sid, settings),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                timeout=EXEC_WAIT_S,
+                check=False,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise ServiceError(f"{sid}: looking up its command timed out after {EXEC_WAIT_S:g} s") from error
+        if result.returncode != 0:
+            raise ServiceError(f"{sid}: cannot run {settings.shell_word!r}: command not found")
+
+    def _launch(self, sid: str, settings: ProcSettings, launch_fd: int) -> None:
+        log = self._file(sid, ".log")
+        report_read, report_write = os.pipe2(os.O_CLOEXEC)
+        try:
+            with _move_fd(report_write) as report_fd, _open_fd(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT) as output:
+                pid = self._spawn(sid, settings, launch_fd, output, report_fd)
+                _children.add(pid)
+            report = _read_report(sid, report_read)
+        finally:
+            os.close(report_read)
+        if report == b".":
+            return
+        with suppress(ChildProcessError):
+            os.waitpid(pid, 0)  # it has closed the pipe by exiting, or is about to exit
+        _children.discard(pid)
+        # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
+        file_locks.unlock(launch_fd, LAUNCH_BYTE)
+        ServiceProcesses(self.home, sid).forget()
+        raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
+
+    def _spawn(self, sid: str, settings: ProcSettings, launch_fd: int, output: int, report: int) -> int:
+        """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
+        processes = ServiceProcesses(self.home, sid)
+        environment = self._variables(sid, settings) | processes.create_mark()
+        launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
+        launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
+        return os.posix_spawn(
+            sys.executable,
+            [*launcher, *settings.words],
+            environment,
+            file_actions=[
+                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+                (os.POSIX_SPAWN_DUP2, output, 1),
+                (os.POSIX_SPAWN_DUP2, output, 2),
+                (os.POSIX_SPAWN_DUP2, launch_fd, launch_fd),  # onto itself: no longer closed by exec
+                (os.POSIX_SPAWN_DUP2, report, report),
+            ],
+            setsigmask=(),
+            setsigdef=_RESET_SIGNALS,
+        )
+
+
+def _kill(processes: ServiceProcesses) -> Processes:
+    survivors = processes.kill()
+    _reap()
+    return survivors
+
+
+def _describe_start(settings: ProcSettings) -> tuple[str, str, dict[str, str]]:
+    """Return the command, its directory, and its variables without those from secret files."""
+    environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
+    return " ".join(settings.words), settings.directory, environment
+
+
+@contextmanager
+def _move_fd(fd: int) -> Iterator[int]:
+    """Move ``fd`` to a number that a spawn does not replace, closed on exec."""
+    try:
+        moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FD)
+    finally:
+        os.close(fd)
+    try:
+        yield moved
+    finally:
+        os.close(moved)
+
+
+def _last_log_line(log: Path, offset: int) -> str:
+    """Return the last line that a service has logged since ``offset``, as it usually says why the service exited."""
+    with log.open("rb") as file:
+        size = file.seek(0, os.SEEK_END)
+        file.seek(max(offset if offset <= size else 0, size - LOG_EXCERPT_BYTES))  # a start rotates long logs
+        lines = file.read().decode(errors="replace").split("\n")
+    last_line = next((line.strip() for line in reversed(lines) if line.strip()), "")
+    return f": {last_line!r}" if last_line else ""
+
+
+def _open_fd(path: Path, flags: int) -> AbstractContextManager[int]:
+    return _move_fd(os.open(path, flags | os.O_CLOEXEC, 0o600))
+
+
+def _read_report(sid: str, pipe: int) -> bytes:
+    """Read the launcher's report until the pipe is closed, by the service's exec or the launcher's death."""
+    report, deadline_s = b"", now_s() + EXEC_WAIT_S
+    ready = select.poll()
+    ready.register(pipe, select.POLLIN)
+    while ready.poll(max(0.0, deadline_s - now_s()) * 1000):
+        if not (data := os.read(pipe, 4096)):
+            return report
+        report += data
+    raise ServiceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
+
+
+def _failure_reason(settings: ProcSettings, report: bytes) -> str:
+    step, _, number = report.lstrip(b".").decode().partition(" ")
+    if not number:
+        return "the launcher died"
+    actions = {"directory": f"enter {settings.directory}", "command": f"run {settings.words[0]!r}"}
+    return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}"
+
+
+@share_calls
+def _reap() -> None:
+    """Reap the services that this process has started and that have exited."""
+    with suppress(ChildProcessError):  # this saves a call per service, unless another child of this process has exited
+        while (exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and exited.si_pid in _children:
+            _children.discard(exited.si_pid)
+            os.waitpid(exited.si_pid, os.WNOHANG)
+        if not exited:
+            return
+    for pid in list(_children):
+        try:
+            reaped, _ = os.waitpid(pid, os.WNOHANG)
+        except ChildProcessError:  # reaped elsewhere in this process
+            reaped = pid
+        if reaped:
+            _children.discard(pid)

@@ -1,0 +1,566 @@
+"""Services of types ``vm`` and ``ct``: virtual machines and containers of Proxmox VE, managed with ``qm`` and ``pct``.
+
+    {"start_timeout_s": 120, "stop_timeout_s": 180, "migrate_timeout_s": 3600, "recover_from_replica": false}
+
+All are optional: ``vm:100`` is the guest 100. hacore's nodes must have the same names as in Proxmox.
+
+Theory of operation. The guest's configuration is a file below the directory of one node, /etc/pve/nodes/NODE, and
+Proxmox can start it only there. So hacore moves the file before it starts a guest on another node, but only from a node
+that has released the guest, or was fenced while it had it. That a node is offline in Proxmox is no evidence, because
+its guests keep running. Nor does hacore move the file of a guest with local disks: Proxmox migrates such a guest
+from its old node, also while it is stopped.
+
+A guest is busy while it has a lock, or one of Proxmox's tasks works on it. Both are needed: a lock may outlive its
+task, a reboot takes no lock, and a backup starts the guest again after it has removed its lock.
+
+A guest is down when ``status`` reports it as stopped, no start is in progress, and its control group is empty. On a
+node that does not have the file there is no status, and the other two conditions suffice. Any unexpected answer is an
+error.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+import signal
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, ClassVar, NamedTuple
+
+from hacore.core.documents.schema import STALE_LOCKS
+from hacore.core.evidence import verdicts
+from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
+from hacore.core.evidence.readiness import Requirement
+from hacore.core.evidence.verdicts import YES, judge_end
+from hacore.core.operations.driver import (
+    Config,
+    Containment,
+    Inspectable,
+    Lockable,
+    Migratable,
+    MoveFailedError,
+    NoSuchServiceError,
+    NotProvisionedError,
+    Registered,
+    ServiceError,
+    Starters,
+    UnverifiableError,
+    as_service_error,
+    get_duration_s,
+)
+from hacore.core.operations.service import require_end
+from hacore.core.protocol.requests import Busy
+from hacore.linux import process_search
+from hacore.linux.control_group import find_root
+from hacore.linux.procfs import Process, is_alive, send_signal
+from hacore.services.execution import is_move_cancelled, wait_until
+from hacore.services.execution.helper_process import (
+    MUST_FINISH_VARIABLE,
+    HelperTimeoutError,
+    ProcessResult,
+    run,
+)
+from hacore.services.settings import Flag, Seconds, TypeSettings
+
+BACKUP_LOG_DIR = "/var/log/vzdump"
+TASK_POLL_INTERVAL_S = 0.1
+_TITLE = re.compile(r"task UPID:(?:[^:]*:){4}([^:]*):([^:]*):")
+_OPERATIONS = {"vzdump": "backup", "qmigrate": "migration", "vzmigrate": "migration", "move_volume": "move"}
+
+
+class GuestTask(NamedTuple):
+    """A running task, and what it does: ``backup``, ``start``, ``rollback``, ..."""
+
+    operation: str
+    process: Process
+
+
+def name_operation(task_type: str) -> str:
+    """Return what a type of task does to a guest; "" for those that leave it alone, such as consoles."""
+    if task_type in _OPERATIONS:
+        return _OPERATIONS[task_type]
+    return task_type[2:] if task_type.startswith(("qm", "vz")) else ""
+
+
+def find_tasks(number: str) -> list[GuestTask]:
+    """Return the tasks on this node that work on the guest. Raises OSError."""
+    logs = {f"{BACKUP_LOG_DIR}/{kind}-{number}.log" for kind in ("qemu", "lxc")}
+    tasks = []
+    for process in process_search.processes_newest_first():
+        title = _TITLE.match(process_search.command_line(process)[0])
+        if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
+            if operation == "backup":
+                is_about_guest = bool(logs & process_search.list_open_files(process.pid))
+            else:
+                is_about_guest = title[2] == number
+            if is_about_guest:
+                tasks.append(GuestTask(operation, process))
+    return tasks
+
+
+def signal_tasks(tasks: Collection[GuestTask], number: signal.Signals) -> None:
+    """Signal the tasks. After SIGTERM a task cleans up; SIGKILL goes to its commands, too. Raises OSError."""
+    pids = {task.process.pid for task in tasks}
+    if not pids:
+        return
+    for process in process_search.running_processes().values():
+        if process.pid in pids or (number == signal.SIGKILL and process.session in pids):
+            send_signal(process, number)
+
+
+def wait_for_tasks(tasks: Collection[GuestTask], within_s: float) -> bool:
+    """Return whether the tasks have ended in time."""
+    return wait_until(lambda: not any(is_alive(task.process) for task in tasks), within_s, TASK_POLL_INTERVAL_S)
+
+
+PVE_ROOT = Path("/etc/pve")
+"""The cluster file system. It is accessed only by helpers with a timeout, because it hangs when its daemon does."""
+CALL_TIMEOUT_S = 15.0
+"""How long a query may take. Proxmox's tools wait up to 10 s for a lock."""
+KILL_WAIT_S = 30.0
+"""How long a forced stop may take."""
+ABORT_WAIT_S = 60.0
+"""How long a shutdown waits for a task to finish, and then again for it to clean up."""
+POLL_INTERVAL_S = 0.5
+MIN_GUEST_ID = 100
+DISK_KEY = re.compile(r"rootfs|(mp|ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
+REMOVE_LOCK_SCRIPT = r"""sed '/^\[/,$!{/^lock:/d}' "$0" > "$0.tmp.$$" && mv "$0.tmp.$$" "$0" """
+"""``qm unlock`` works only on the node that has the file. The sections of snapshots are left as they are."""
+
+
+class ProxmoxSettings(TypeSettings, frozen=True):
+    """The settings of a virtual machine or a container."""
+
+    start_timeout_s: Seconds = 120.0
+    migrate_timeout_s: Seconds = 3600.0
+    recover_from_replica: Flag = False
+
+
+class _Guest(Inspectable, Lockable, Migratable, Registered):
+    """Base class of virtual machines and containers."""
+
+    is_identified_by_config = False
+    stop_timeout_s: ClassVar[float]
+    tool: ClassVar[str]
+    config_dir: ClassVar[str]
+    """The directory of the configurations, below a node's directory."""
+    api_type: ClassVar[str]
+    """The type's name in Proxmox's API."""
+    start_task: ClassVar[str]
+    """The name of Proxmox's task that starts a guest."""
+    cgroup: ClassVar[str]
+    """The control group of a running guest."""
+    default_cores: ClassVar[int] = 0
+    locked_shutdown: ClassVar[str]
+    """The command that shuts a guest down although it has a lock."""
+    migrate_options: ClassVar[tuple[str, ...]] = ()
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for an invalid guest id, an unknown key or an invalid value."""
+        ProxmoxSettings.parse(sid, config)
+        _guest_id(sid)
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return nothing: only its id identifies a guest."""
+        return []
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return True: Proxmox's tasks outlive the command, and a migration has a part on the target."""
+        return True
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,
+        or of writes that QEMU's own storage clients have left in a socket."""
+        return Containment(False, "Proxmox's tasks and storage connections are outside its control group")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Check ``onboot``, which Proxmox shows only on the node that has the guest's configuration."""
+        if self._find_node(sid) != self.node:
+            return Starters((), ())
+        settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines())
+        starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
+        return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""
+        number = _guest_id(sid)
+        with as_service_error(sid):
+            processes = process_search.running_processes().values()
+            if any(self._is_starter(number, process) for process in processes):
+                return [PendingStart()]
+            if process_search.in_cgroup(processes, self.cgroup.format(number)):
+                return [MainProcess(is_alive=True)]
+        if self._find_node(sid) != self.node:
+            return [Processes("")]
+        status = self._status(sid)
+        return [Processes(""), Report("stopped" if status == "stopped" else "running", f"it is {status}")]
+
+    def _has_ended(self, sid: str, config: Config) -> bool:
+        return judge_end(self.observe(sid, config)).answer is YES
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        root = find_root()
+        return root and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
+
+    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
+        """Return the size in the guest's file."""
+        # Proxmox's tools would take a second to start.
+        current = self._read_config(sid, self.node)
+        found = re.findall(r"^(memory|cores|sockets): (?:current=)?(\d+)", current, re.MULTILINE)
+        numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
+        return numbers["cores"] * numbers["sockets"], numbers["memory"] << 20
+
+    def glance(self, sid: str, config: Config) -> Observations:
+        """Return nothing: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
+        return []
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start the guest, whose configuration must be on this node."""
+        if self._has_ended(sid, config):
+            self._run_tool(sid, ProxmoxSettings.get_timeout_s(config, "start_timeout_s"), "start")
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Shut the guest down, and power it off after the timeout, unless an operation has begun meanwhile."""
+        if timeout_s is None:
+            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+        if timeout_s > 0 and not self._has_ended(sid, config):
+            with suppress(ServiceError):  # if it fails, the guest is stopped by force below
+                self._shut_down(sid, f"{math.ceil(timeout_s)}", timeout_s + CALL_TIMEOUT_S)
+        if judge_end(observations := self.observe(sid, config)).answer is YES:
+            return observations
+        if operation := self._find_operation(sid, self.node):
+            raise ServiceError(f"{sid}: it is not powered off during its {operation}")
+        self._run_tool(sid, KILL_WAIT_S, "stop", "--skiplock", "1")
+        wait_until(lambda: self._has_ended(sid, config), KILL_WAIT_S, POLL_INTERVAL_S)
+        return [Report("stopped", f"{self.tool} has stopped it"), *self.observe(sid, config)]
+
+    def _shut_down(self, sid: str, seconds: str, limit_s: float) -> None:
+        try:
+            self._run_tool(sid, limit_s, "shutdown", "--timeout", seconds)
+        except ServiceError:
+            if "lock" in self._read_settings(sid, self.node) and not self._find_operation(sid, self.node):
+                run(sid, self.locked_shutdown.format(_guest_id(sid), seconds).split(), limit_s)
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Kill the guest's tasks and its control group, then power it off. Raises while Proxmox migrates it."""
+        number = _guest_id(sid)
+        with as_service_error(sid):
+            tasks = find_tasks(number)
+            signal_tasks([task for task in tasks if task.operation != "migration"], signal.SIGKILL)
+            processes = process_search.running_processes()
+            for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
+                send_signal(processes[pid], signal.SIGKILL)
+        for task in tasks:
+            if task.operation == "migration" or not wait_for_tasks([task], KILL_WAIT_S):
+                raise ServiceError(f"{sid}: its {task.operation} is still in progress (process {task.process.pid})")
+        return self.stop(sid, config, 0)
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Migrate the guest; True if its configuration is on ``target`` and no part of it runs here."""
+        timeout_s = ProxmoxSettings.get_timeout_s(config, "migrate_timeout_s")
+        aborted: list[GuestTask] = []
+
+        def abort_if_cancelled() -> None:
+            if is_move_cancelled() and not aborted:  # a second signal could interrupt the task's cleanup
+                aborted.extend(task for task in _find_tasks(sid) if task.operation == "migration")
+                with as_service_error(sid):
+                    signal_tasks(aborted, signal.SIGTERM)
+
+        try:
+            command = (self.tool, "migrate", _guest_id(sid), target, *self.migrate_options)
+            _run_checked(sid, timeout_s, *command, watch=abort_if_cancelled)
+        except ServiceError as problem:
+            if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
+                raise
+            raise MoveFailedError(str(problem)) from problem
+        return self._find_node(sid) == target and self._has_ended(sid, config)
+
+    def _is_starter(self, number: str, process: Process) -> bool:
+        """Whether the process is the tool or the Proxmox task that starts the guest."""
+        if not process_search.is_from_trusted_user(process):
+            return False
+        arguments = process_search.command_line(process)
+        is_tool = arguments[-2:] == ["start", number] and Path(arguments[-3:][0]).name == self.tool
+        return is_tool or f":{self.start_task}:{number}:" in arguments[0]
+
+    # ---------------------------------------------------------------------------------------------------------- locks
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        """See :meth:`Lockable.find_lock`."""
+        owner = self._find_node(sid) if released_by else ""
+        node = owner if owner in released_by else self.node
+        lock = ""
+        with suppress(ServiceError):  # the file may be elsewhere, and tasks are found without it
+            lock = self._read_settings(sid, node).get("lock", "")
+        may_have_task = bool(lock) or node == self.node
+        if may_have_task and (operation := self._find_operation(sid, node)):
+            with suppress(ServiceError):
+                return Busy(operation, is_paused=self._status(sid) != "running")
+            return Busy(operation, is_paused=True)
+        unlock = f"{self.tool} unlock {_guest_id(sid)}"
+        advice = "resume it in Proxmox" if lock == "suspended" else f"no task holds it, so run `{unlock}` on {node}"
+        return Busy(lock, is_in_progress=False, advice=advice) if lock else None
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """Abort a backup as ``vzdump --stop`` does. Other tasks may finish first, because their abort does harm."""
+        with as_service_error(sid):
+            tasks = find_tasks(_guest_id(sid))
+            backups = [task for task in tasks if task.operation == "backup"]
+            for chosen, number in ((backups, signal.SIGTERM), (tasks, signal.SIGTERM), (tasks, signal.SIGKILL)):
+                signal_tasks(chosen, number)
+                if wait_for_tasks(tasks, ABORT_WAIT_S):
+                    return
+        raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        """Remove the lock in the configuration, on whichever node that is."""
+        owner = self._find_node(sid)
+        if lock := self._read_settings(sid, owner).get("lock"):
+            if lock not in STALE_LOCKS or self._find_operation(sid, owner):
+                raise ServiceError(f"{sid}: its lock '{lock}' is not known to be stale, so it is not removed")
+            _run_checked(sid, CALL_TIMEOUT_S, "sh", "-c", REMOVE_LOCK_SCRIPT, self._config_path(sid, owner))
+
+    def _find_operation(self, sid: str, node: str) -> str:
+        """Return what a task on the node does to the guest; "" if none does, or if another node is offline."""
+        number, operations = _guest_id(sid), list[str]()
+        if node == self.node:
+            operations = [task.operation for task in _find_tasks(sid)]
+        elif _is_online(sid, node):
+            tasks = _query(sid, f"/nodes/{node}/tasks", "--source", "active")
+            about = [task["type"] for task in tasks if task.get("id") == number]
+            about += [task["type"] for task in tasks if task["type"] == "vzdump" and not task.get("id")]
+            operations = list(map(name_operation, about))
+        return next((operation for operation in operations if operation not in {"", "start"}), "")
+
+    # ---------------------------------------------------------------------------------------------------------- disks
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        """See :meth:`Migratable.has_local_data`."""
+        disks = self._list_local_disks(sid, self.node) if self._find_node(sid) == self.node else {}
+        if path := next((disk for disk in disks if disk.startswith("/")), ""):
+            raise MoveFailedError(f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1")
+        return bool(disks)
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """See :meth:`Inspectable.check_recovery`."""
+        owner = self._find_node(sid)
+        if not owner:
+            raise NoSuchServiceError(f"{sid}: no node has a guest of this type with this id; see `{self.tool} list`")
+        disks = self._list_local_disks(sid, owner)
+        if not disks:
+            return ""
+        text = f"{sid} has local disks ({', '.join(disks)})"
+        if not (all(disks.values()) and (targets := " or ".join(_list_replica_nodes(sid)))):
+            return f"{text}, so it cannot be recovered while {owner} is down"
+        if ProxmoxSettings.get(sid, config, "recover_from_replica"):
+            return f"{text}, so a recovery on {targets} loses all changes since the last replication"
+        return f"{text}, so it is recovered on {targets} only with recover_from_replica=true, which may lose data"
+
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield Proxmox's tool, and the guest's bridges and paths. All nodes share its configuration."""
+        yield Requirement("program", self.tool, is_certain=True)
+        for key, value in self._read_settings(sid, self._find_node(sid)).items():
+            options = _parse_options(value)
+            if "bridge" in options:
+                yield Requirement("path", f"/sys/class/net/{options['bridge']}", is_certain=True)
+            elif DISK_KEY.fullmatch(key) and _name_volume(options).startswith("/"):
+                yield Requirement("device", _name_volume(options), is_certain=True)
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Check that this node's storages have the guest's volumes, including the images of CDs."""
+        settings = self._read_settings(sid, self._find_node(sid))
+        for key in filter(DISK_KEY.fullmatch, settings):
+            volume = _name_volume(_parse_options(settings[key]))
+            if re.match(r"[^/]+:", volume) and not self._has_volume(sid, volume):
+                raise NotProvisionedError(f"{sid}: its volume {volume} is missing")
+        if devices := [key for key in settings if re.fullmatch(r"(hostpci|usb|dev|virtiofs)\d+", key)]:
+            raise UnverifiableError(f"{sid}: only a start shows whether this node has its device {devices[0]}")
+
+    def _has_volume(self, sid: str, volume: str, *options: str) -> bool:
+        content = f"/nodes/{self.node}/storage/{volume.partition(':')[0]}/content"
+        return volume in {entry["volid"] for entry in _query(sid, content, *options)}
+
+    def _list_local_disks(self, sid: str, node: str) -> dict[str, bool]:
+        """Return the volumes and paths that are not shared, each with whether replication includes it."""
+        disks = {}
+        for key, value in self._read_settings(sid, node).items():
+            options = _parse_options(value)
+            if DISK_KEY.fullmatch(key) and options.get("media") != "cdrom" and options.get("shared") != "1":
+                disks[_name_volume(options)] = options.get("replicate") != "0"
+        shared = {entry["storage"] for entry in _query(sid, "/storage") if entry.get("shared")} if disks else ()
+        local = (disk for disk in disks if disk.partition(":")[0] not in shared)
+        return {disk: disks[disk] and not disk.startswith("/") for disk in local}
+
+    def _require_disks(self, sid: str, config: Config, owner: str) -> None:
+        """Raise :class:`ServiceError` unless this node has the current disks, or a replica may take their place."""
+        disks = self._list_local_disks(sid, owner)
+        if not disks:
+            return
+        text = f"{sid}: its disks are on {owner}"
+        if _is_online(sid, owner):
+            raise ServiceError(f"{text}; to move them, run `{self.tool} migrate {_guest_id(sid)} {self.node}` there")
+        if not ProxmoxSettings.get(sid, config, "recover_from_replica"):
+            raise ServiceError(f"{text}, which is offline; start that node, or see `hacore doctor`")
+        if not (all(disks.values()) and self.node in _list_replica_nodes(sid)):
+            raise ServiceError(f"{text}, and are not all replicated to {self.node}")
+        for disk in disks:
+            if not self._has_volume(sid, disk, "--vmid", _guest_id(sid)):
+                raise ServiceError(f"{text}, and {self.node} has no replica of {disk}")
+
+    # ----------------------------------------------------------------------------------------------- querying Proxmox
+
+    def _config_path(self, sid: str, node: str) -> str:
+        return str(PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf")
+
+    def _read_config(self, sid: str, node: str) -> str:
+        """Return the current configuration, without the sections of snapshots and pending changes."""
+        return _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", self._config_path(sid, node)).output
+
+    def _read_settings(self, sid: str, node: str) -> dict[str, str]:
+        return dict(re.findall(r"^([\w-]+): *(.*)$", self._read_config(sid, node), re.MULTILINE))
+
+    def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> ProcessResult:
+        try:
+            return _run_checked(sid, timeout_s, self.tool, command, _guest_id(sid), *arguments)
+        except HelperTimeoutError:  # the command's task has survived
+            tasks = [task for task in _find_tasks(sid) if task.operation == command]
+            signal_tasks(tasks, signal.SIGKILL)
+            wait_for_tasks(tasks, KILL_WAIT_S)
+            raise
+
+    def _status(self, sid: str) -> str:
+        fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").output.split()
+        if len(fields) != 2 or fields[0] != "status:":  # noqa: PLR2004 - a name and a value
+            raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
+        return fields[1]
+
+    def _find_node(self, sid: str) -> str:
+        """Return the node that has the guest's configuration; "" if none has."""
+        name = f"{_guest_id(sid)}.conf"
+        nodes_dir = str(PVE_ROOT / "nodes")
+        find = ("find", nodes_dir, "-mindepth", "3", "-maxdepth", "3", "-path", f"*/{self.config_dir}/{name}")
+        nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).output.splitlines()]
+        if len(nodes) > 1:
+            raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
+        return nodes[0] if nodes else ""
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        """Return the node that has the configuration, unless it may be taken from there."""
+        return verdicts.find_holder(self.node, self._find_node(sid), released_by, partial(self._status_on, sid))
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Move the configuration to this node."""
+        owner = self._find_node(sid)
+        if owner == self.node:
+            return
+        if not owner:
+            raise ServiceError(f"{sid}: no node has a guest with this id")
+        if verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
+            raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
+        if "lock" in self._read_settings(sid, owner):
+            raise ServiceError(f"{sid}: it is locked on {owner}")
+        self._require_disks(sid, config, owner)
+        source, target = self._config_path(sid, owner), self._config_path(sid, self.node)
+        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", source, target)
+        if self._find_node(sid) != self.node:
+            raise ServiceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
+
+    def _status_on(self, sid: str, node: str) -> str | None:
+        """Return the status of the guest on another node; None if that node is offline."""
+        if not _is_online(sid, node):
+            return None
+        api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
+        return str(_run_json(sid, dict, "pvesh", "get", api_path, "--output-format", "json").get("status"))
+
+
+class VmDriver(_Guest):
+    """Manages the ``vm`` services of one node."""
+
+    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s, recover_from_replica",)
+    can_migrate = True
+    default_cores = 1
+    stop_timeout_s = 180.0
+    migrate_options = ("--online", "1", "--with-local-disks", "1")
+    locked_shutdown = "qm shutdown {} --timeout {} --skiplock 1"
+    tool, config_dir, api_type, start_task, cgroup = "qm", "qemu-server", "qemu", "qmstart", "/qemu.slice/{}.scope"
+
+
+class CtDriver(_Guest):
+    """Manages the ``ct`` services of one node."""
+
+    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s, recover_from_replica",)
+    can_migrate = False
+    stop_timeout_s = 60.0
+    locked_shutdown = "lxc-stop --name {} --timeout {} --nokill"
+    tool, config_dir, api_type, start_task, cgroup = "pct", "lxc", "lxc", "vzstart", "/lxc/{}"
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        """Stop the container and move it; the LRM of the target starts it there."""
+        require_end(sid, self.stop(sid, config, None))
+        return super().migrate(sid, config, target)
+
+
+def _guest_id(sid: str) -> str:
+    number = sid.partition(":")[2]
+    if not number.isdecimal() or str(int(number)) != number or int(number) < MIN_GUEST_ID:
+        raise ServiceError(f"{sid}: the id of a Proxmox guest is a number from {MIN_GUEST_ID}, such as vm:100")
+    return number
+
+
+def _parse_options(value: str) -> dict[str, str]:
+    return dict(part.partition("=")[::2] if "=" in part else ("file", part) for part in value.split(","))
+
+
+def _name_volume(options: dict[str, str]) -> str:
+    return options.get("file") or options.get("volume", "")
+
+
+def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> ProcessResult:
+    starts_task = command[1] in {"start", "migrate"}
+    result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}, watch=watch)
+    if result.code != 0:
+        raise ServiceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
+    return result
+
+
+def _find_tasks(sid: str) -> list[GuestTask]:
+    with as_service_error(sid):
+        return find_tasks(_guest_id(sid))
+
+
+def _query(sid: str, path: str, *options: str) -> list[dict[str, Any]]:
+    """Return a list from Proxmox's API."""
+    return list(_run_json(sid, list, "pvesh", "get", path, *options, "--output-format", "json"))
+
+
+def _list_replica_nodes(sid: str) -> list[str]:
+    jobs = (job for job in _query(sid, "/cluster/replication") if str(job["guest"]) == _guest_id(sid))
+    return [job["target"] for job in jobs if not (job.get("disable") or job.get("remove_job"))]
+
+
+def _run_json(sid: str, kind: type, *command: str) -> Any:
+    """Run a helper, and return the JSON object or array that it prints."""
+    try:
+        answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command).output)
+    except json.JSONDecodeError:
+        answer = None
+    if not isinstance(answer, kind):
+        expected = "object" if kind is dict else "array"
+        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {expected}")
+    return answer
+
+
+def _is_online(sid: str, node: str) -> bool:
+    """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
+    membership = _run_json(sid, dict, "cat", os.fspath(PVE_ROOT / ".members"))
+    cluster, nodes = membership.get("cluster"), membership.get("nodelist")
+    if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
+        raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
+    return node in nodes and nodes[node].get("online") == 1

@@ -1,0 +1,273 @@
+"""The processes of one service on this node: find all of them, and end them.
+
+The processes in the service's *control group* belong to it, see :mod:`hacore.linux.control_group`. So do
+processes that have the service's *mark*: the environment variable ``HACORE_SERVICE``, which ends with a random word.
+Both are set before a process becomes the service, and the kernel passes them on in the fork itself. The mark finds
+processes of root that have moved to another cgroup. Where control groups are unavailable, it is all there is, and
+counts for processes of any user.
+
+The main process of a ``proc`` service, its session, and all descendants count as well: under systemd, ``su`` moves its
+process to another control group.
+
+No other user can make a process count, and no service can make another process count. Only this user can enter the
+cgroup, and read or write the files that contain the word (``SID.mark``) and the main process (``SID.lock``). Services
+inherit neither of them.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Collection
+from contextlib import suppress
+from functools import lru_cache
+from itertools import islice
+from pathlib import Path
+from secrets import token_hex
+from urllib.parse import quote
+
+from hacore.core.evidence.observations import Processes
+from hacore.linux import file_locks, process_search, procfs
+from hacore.linux.clock import boot_id, now_s
+from hacore.linux.control_group import create_cgroup, find_linked_cgroup
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.process_search import ProcessTable
+from hacore.linux.procfs import Process
+from hacore.services.execution import pause
+
+LAUNCH_BYTE = 0
+"""The byte of a service's lock file that is locked while a launch is in progress."""
+KILL_WAIT_S = 10.0
+"""How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
+CLEANUP_S = 5.0
+"""How long a service gets to clean up after its killed containers."""
+
+NEWEST_PROCESSES = 16
+"""How many processes a kill examines one by one, before it relies on scans of all."""
+MARK_VARIABLE = "HACORE_SERVICE"
+
+_NO_PROCESS = -1, -1
+
+
+@lru_cache(8192)  # building paths would be a fifth of the time of a kill
+def service_file(home: Path, sid: str, suffix: str) -> Path:
+    """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
+    return home / "services" / (quote(sid, safe="") + suffix)
+
+
+class ServiceProcesses:
+    """The processes of the service ``sid`` of the node whose files are below ``home``, a resolved path."""
+
+    def __init__(self, home: Path, sid: str) -> None:
+        self.home, self.sid = home, sid
+        self.cgroup = find_linked_cgroup(self.file(".group"), f"hacore-{sid}")
+
+    def file(self, suffix: str) -> Path:
+        """Return the path of one of the service's files: ``.lock``, ``.log``, ``.group`` or ``.mark``."""
+        return service_file(self.home, self.sid, suffix)
+
+    def read_mark(self) -> dict[str, str]:
+        """Return the environment variable that marks the service's processes; empty if there can be none."""
+        try:
+            word = procfs.read_bytes(self.file(".mark")).decode()
+        except (FileNotFoundError, NotADirectoryError):
+            return {}
+        return {MARK_VARIABLE: f"{self.home}/{self.sid}/{word}"}
+
+    def create_mark(self) -> dict[str, str]:
+        """Return the environment variable for processes that are about to be started."""
+        if not self.file(".mark").exists():
+            make_private_directory(self.home / "services")
+            replace_private(self.file(".mark"), token_hex().encode())
+        return self.read_mark()
+
+    def restore_mark(self) -> None:
+        """Recreate the mark of a running service if the disk that had it was replaced.
+
+        Otherwise, without control groups, the service would be started a second time. One that has changed its user is
+        not found.
+        """
+        if _main_process(self.file(".lock")) != _NO_PROCESS:
+            return  # it was started in this boot, and recorded on this disk
+        beginning = os.fsencode(f"{self.home}/{self.sid}/")
+        for value, marked in process_search.scan_processes(MARK_VARIABLE).by_value.items():
+            if value.startswith(beginning) and value != beginning and any(marked.values()):
+                make_private_directory(self.home / "services")
+                replace_private(self.file(".mark"), value.removeprefix(beginning))
+                return
+
+    def create_cgroup(self) -> Path | None:
+        """Create the service's control group; see :func:`control_group.create_cgroup`."""
+        return create_cgroup(self.file(".group"), f"hacore-{self.sid}")
+
+    def forget(self) -> None:
+        """Remove the cgroup and the mark. No process may be left; the next start makes new ones."""
+        self.cgroup.remove()
+        with suppress(OSError):  # on a disk that fails, it remains valid
+            self.file(".mark").unlink(missing_ok=True)
+
+    def _find_own_pids(self, table: ProcessTable) -> set[int]:
+        """Return the pids of those processes that are in the cgroup, or that have left it with the mark; if there is no
+        cgroup, of all that are marked."""
+        marked = self._find_marked(table)
+        if not self.cgroup.exists():
+            return set(marked)
+        return {pid for pid, is_trusted in marked.items() if is_trusted} | (table.by_pid.keys() & self.cgroup.pids())
+
+    def _find_marked(self, table: ProcessTable) -> dict[int, bool]:
+        mark = self.read_mark().get(MARK_VARIABLE)
+        return table.by_value.get(os.fsencode(mark), {}) if mark else {}
+
+    def find_by_environment(self, processes: Collection[Process]) -> set[int]:
+        """Return the pids of those ``processes`` that are marked."""
+        return set(self._find_marked(ProcessTable(MARK_VARIABLE, processes)))
+
+    def find(self) -> list[Process]:
+        """Return all processes of the service."""
+        if not (self.file(".mark").exists() or self.cgroup.exists() or self.is_main_alive()):
+            return []  # nothing could match, so the scan is saved
+        table = process_search.scan_processes(MARK_VARIABLE)
+        found = self._find_own_pids(table)
+        pid, start_ticks = _main_process(self.file(".lock"))
+        if pid in table.by_pid and table.by_pid[pid].start_ticks == start_ticks:
+            found.add(pid)
+        # A session's number is not reused while any process is in it. So if a process known to belong to the service is
+        # in the session of its main process, the whole session belongs to the service.
+        if any(table.by_pid[own].session == pid for own in found):
+            found.update(table.by_session[pid])
+        return table.with_descendants(found)
+
+    def read_main(self) -> Process | None:
+        """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
+        record = _main_process(self.file(".lock"))
+        return None if record == _NO_PROCESS else Process(*record)
+
+    def is_main_alive(self) -> bool:
+        """Whether that process still runs."""
+        return (main := self.read_main()) is not None and procfs.is_alive(main)
+
+    def observe(self, within_s: float = 0.0) -> Processes:
+        """Return the processes that are left after up to ``within_s``."""
+        remaining = self.wait_for_end(within_s)
+        return Processes("" if remaining is None else describe(remaining))
+
+    def find_pids(self) -> set[int]:
+        """Return the pids of all processes of the service."""
+        return {process.pid for process in self.find()}
+
+    def find_remaining(self) -> list[Process] | None:
+        """Return the service's processes, or None if there are none left: its cgroup is empty, and no launch is in
+        progress.
+
+        The list is empty if the remaining processes are not visible to this user.
+        """
+        for _ in range(2):  # a process may have forked and ended while /proc was read
+            if processes := self.find():
+                return processes
+            # In this order, because a launcher enters the cgroup before it drops the lock.
+            if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.cgroup.is_populated():
+                return []
+        return None
+
+    def wait_for_end(self, within_s: float) -> list[Process] | None:
+        """Wait until no process is left; return what :meth:`find_remaining` returns then, or after ``within_s``."""
+        deadline_s = now_s() + within_s
+        while (remaining := self.find_remaining()) is not None and now_s() < deadline_s:
+            _wait_for_exit(remaining, deadline_s)
+        return remaining
+
+    def terminate(self, timeout_s: float) -> bool:
+        """Send SIGTERM to all processes, and return whether they have ended in time. :meth:`kill` must follow."""
+        remaining = self.find_remaining() or []
+        # Parents first: a script whose child has ended may exit before its own signal, and skip its cleanup.
+        for process in sorted(remaining, key=lambda it: (it.start_ticks, it.pid)):
+            procfs.send_signal(process, signal.SIGTERM)
+            procfs.send_signal(process, signal.SIGCONT)
+        has_ended = self.wait_for_end(timeout_s) is None
+        if not has_ended:
+            self._kill_containers()
+        return has_ended
+
+    def kill(self) -> Processes:
+        """Send SIGKILL to all processes at once, and return those that have survived it."""
+        processes = self.find()  # first, because some are found only through their parents
+        if {process.pid for process in processes} <= self.cgroup.pids():  # much faster than freezing them one by one
+            self.cgroup.kill()
+            if processes:
+                _wait_for_exit(processes, now_s() + KILL_WAIT_S)
+        if (survivors := self._kill()) is None:
+            self.forget()
+            return Processes("")
+        return Processes(f"{describe(survivors)}, despite SIGKILL")
+
+    def _kill_containers(self) -> None:
+        """Kill the processes in other PID namespaces first. Podman would keep their names if it died with them."""
+        outside = {procfs.read_link("/proc/self/ns/pid"), ""}
+        inside = [process for process in self.find() if procfs.read_link(f"/proc/{process.pid}/ns/pid") not in outside]
+        if inside:
+            for process in inside:
+                procfs.send_signal(process, signal.SIGKILL)
+            self.wait_for_end(CLEANUP_S)
+
+    def _kill(self) -> list[Process] | None:
+        give_up_s = now_s() + KILL_WAIT_S
+        while (remaining := self.find_remaining()) is not None and now_s() < give_up_s:
+            self.cgroup.kill()
+            frozen = self._freeze(remaining)
+            for process in frozen:
+                procfs.send_signal(process, signal.SIGKILL)
+            _wait_for_exit(frozen, min(give_up_s, now_s() + 0.5))
+        return remaining
+
+    def _freeze(self, processes: list[Process]) -> list[Process]:
+        """Send SIGSTOP to the processes until no new ones appear, because one may fork between two scans."""
+        self._freeze_newest()
+        stopped: set[Process] = set()
+        for _ in range(20):
+            unstopped = set(processes) - stopped
+            if not unstopped:
+                break
+            for process in unstopped:
+                procfs.send_signal(process, signal.SIGSTOP)
+            stopped |= unstopped
+            processes = self.find()
+        return list(stopped)
+
+    def _freeze_newest(self) -> None:
+        """Send SIGSTOP to each of the newest processes that has the mark, as soon as it is found."""
+        # A process that keeps forking and exiting is gone before a scan has finished. It is among the newest.
+        mark = os.fsencode(f"{MARK_VARIABLE}={self.read_mark().get(MARK_VARIABLE, '')}")
+        for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
+            is_marked = process_search.with_environment([process], mark)  # the cheap test first: most have no mark
+            if is_marked and self._find_own_pids(ProcessTable(MARK_VARIABLE, [process])):
+                procfs.send_signal(process, signal.SIGSTOP)
+
+
+def describe(processes: Collection[Process]) -> str:
+    """Return pids and commands, such as ``812 (postgres), 813 (postgres)``; at most five."""
+    if not processes:
+        return "unknown, not visible to this user"
+    names = [process_search.describe(process.pid) for process in sorted(processes)[:5]]
+    if len(processes) > len(names):
+        names.append("...")
+    return ", ".join(names)
+
+
+def _main_process(path: Path) -> tuple[int, int]:
+    """Return pid and start time of the main process started last in this boot, or _NO_PROCESS. See
+    launch.write_pid_record."""
+    with suppress(FileNotFoundError, NotADirectoryError, ValueError):
+        pid, start_ticks, boot = procfs.read_bytes(path).decode().split()
+        if boot == boot_id():
+            return int(pid), int(start_ticks)
+    return _NO_PROCESS
+
+
+def _wait_for_exit(processes: list[Process], until_s: float) -> None:
+    """Wait until all processes have exited (briefly, if there are none), or until ``until_s``."""
+    pause_s = 0.002 if processes else 0.05
+    while True:
+        pause(min(pause_s, max(0.0, until_s - now_s())))
+        if now_s() >= until_s or not any(procfs.is_alive(process) for process in processes):
+            return
+        pause_s = min(pause_s * 2, 0.05)

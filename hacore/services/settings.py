@@ -1,0 +1,123 @@
+"""The settings of a type of service: a struct that declares them, and the kinds of values that types share.
+
+Each field has a type that msgspec can check. The ``description`` of that type completes the error "KEY must be ...".
+Errors never quote a value, because it may be a password.
+
+Some declarations crash the process with msgspec 0.22, so test each new one with repeated calls of ``validate``.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from functools import cache
+from typing import Annotated, Any, Literal, Self, TypeAlias, get_args, get_origin
+
+import msgspec
+from msgspec import Meta
+from msgspec.structs import FieldInfo
+
+from hacore.core.operations.driver import Config, ServiceError, get_duration_s
+from hacore.linux.file_access import SecretFileError, read_secret
+
+Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=sys.float_info.max, description="a number of seconds, 0 or more")]
+Flag: TypeAlias = Annotated[bool, Meta(description="true or false")]
+AbsolutePath: TypeAlias = Annotated[str, Meta(pattern=r"\A/", description="an absolute path")]
+SecretFile: TypeAlias = Annotated[dict[Literal["file"], AbsolutePath], Meta(min_length=1)]
+"""Names the file that contains a value on each node."""
+
+_VariableName: TypeAlias = Annotated[
+    str,
+    Meta(pattern=r"\A(?!HACORE_)[^=]+\Z", description="without '=', and not begin with the reserved HACORE_"),
+]
+_VariableValue: TypeAlias = Annotated[str | SecretFile, Meta(description="a string")]
+Environment: TypeAlias = Annotated[dict[_VariableName, _VariableValue], Meta(description="a map of names to strings")]
+
+
+class TypeSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """Base class of the settings of a type. ``__post_init__`` may raise ValueError with a further error."""
+
+    stop_timeout_s: Seconds | msgspec.UnsetType = msgspec.UNSET
+    """Its default is the attribute of the same name in the driver."""
+
+    @classmethod
+    def parse(cls, sid: str, config: Config) -> Self:
+        """Return all settings. Raises :class:`ServiceError` with the first mistake, in one line."""
+        fields = _list_fields(cls)
+        for key in config:
+            if key not in fields:
+                raise ServiceError(f"{sid}: unknown key {key!r} (known: {', '.join(fields)})")
+        values = {key: cls.get(sid, config, key) for key in fields}
+        try:
+            return cls(**values)
+        except ValueError as problem:
+            raise ServiceError(f"{sid}: {problem}") from None
+
+    @classmethod
+    def get(cls, sid: str, config: Config, key: str) -> Any:
+        """Return one setting, or its default. Raises :class:`ServiceError` only for a mistake in this setting.
+
+        Probes and stops use this, because they must work despite other mistakes, and without a configuration.
+        """
+        field = _list_fields(cls)[key]
+        if key in config:
+            if _has_zero_byte(config[key]):  # no argument, variable or path can contain one
+                raise ServiceError(f"{sid}: {key!r} contains a zero byte")
+            return _convert(f"{sid}: {key!r}", config[key], field.type)
+        if field.required:
+            description = _find_description(field.type)
+            advice = f"it must be {description}" if description else f"add --set {key}=VALUE"
+            raise ServiceError(f"{sid}: {key!r} is missing; {advice}")
+        return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+
+    @classmethod
+    def get_timeout_s(cls, config: Config, key: str) -> float:
+        """Return a timeout that has a default; the default also replaces an invalid value."""
+        return get_duration_s(config, key, _list_fields(cls)[key].default)
+
+
+@cache
+def _list_fields(struct: type[TypeSettings]) -> dict[str, FieldInfo]:
+    return {field.name: field for field in msgspec.structs.fields(struct)}
+
+
+def _has_zero_byte(value: object) -> bool:
+    if isinstance(value, Mapping):
+        return _has_zero_byte([*value, *value.values()])
+    if isinstance(value, list | tuple):
+        return any(map(_has_zero_byte, value))
+    return isinstance(value, str) and "\0" in value
+
+
+def _convert(subject: str, value: object, kind: Any) -> Any:
+    """Return the value as ``kind``. Raises :class:`ServiceError` about the subject, or about its wrong entry."""
+    try:
+        return msgspec.convert(value, kind)
+    except (msgspec.ValidationError, UnicodeEncodeError) as problem:
+        description = _find_description(kind)
+        text = f"{subject} must be {description}" if description else f"{subject}: {problem}"
+    plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
+    if get_origin(plain) is dict and isinstance(value, Mapping):
+        name_kind, entry_kind = get_args(plain)
+        for name, entry in value.items():
+            _convert(f"{subject}: the name {name!r}", name, name_kind)
+            _convert(f"{subject}: {name}", entry, entry_kind)
+    raise ServiceError(text)
+
+
+def _find_description(kind: Any) -> str:
+    """Return the description of a type, also of an optional one; "" if it has none."""
+    match get_args(kind):
+        case (_, *_, Meta(description=str(description))):
+            return description
+        case (given, msgspec.UnsetType):
+            return _find_description(given)
+    return ""
+
+
+def read_text(sid: str, value: str | SecretFile) -> str:
+    """Return a configured text. Raises :class:`ServiceError` if it is in a file that cannot be read."""
+    try:
+        return value if isinstance(value, str) else read_secret(value["file"])
+    except SecretFileError as problem:
+        raise ServiceError(f"{sid}: cannot read the secret in {problem}") from None

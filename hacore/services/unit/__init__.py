@@ -1,0 +1,547 @@
+"""Services of type ``unit``: systemd units, managed with ``systemctl``.
+
+    {"unit": "nginx.service", "stop_timeout_s": 90}
+
+Both are optional: ``unit:nginx`` is ``nginx.service``. ``unit:backup.timer`` is that timer with its job,
+``backup.service``. Any other job must be named in the setting ``job``, because the master reads no unit files, and must
+keep two services from sharing a job.
+
+The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.core.evidence.units`
+decides which units these are, whether they work, and whether they have ended. A start requests only the named unit,
+which pulls in the others. A stop ends all of them, and also waits for their side effects
+(:mod:`hacore.services.footprint`).
+
+Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
+another node by then. :mod:`hacore.core.evidence.units` decides what else would start them.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated, ClassVar
+
+from msgspec import Meta
+
+from hacore.core.evidence.observations import Observations, Software, Unit, Units
+from hacore.core.evidence.readiness import Requirement
+from hacore.core.evidence.units import (
+    STOPPED_STATES,
+    explain_failed_start,
+    explain_failed_stop,
+    find_starters,
+    has_ended_stop_command,
+    is_abandoned,
+    is_changing,
+    is_down,
+    is_service,
+    is_timer,
+    is_trigger,
+    lacks_stop_request,
+    outlives_processes,
+    record_stop_failure,
+    record_stop_progress,
+    record_stop_request,
+    update_memory,
+)
+from hacore.core.operations.driver import (
+    Adoptable,
+    Config,
+    Containment,
+    Coupled,
+    Inspectable,
+    NoSuchServiceError,
+    NotProvisionedError,
+    Packaged,
+    ServiceError,
+    Starters,
+    UnverifiableError,
+    as_service_error,
+    get_duration_s,
+)
+from hacore.core.protocol.requests import EmitEvent
+from hacore.linux import procfs
+from hacore.linux.clock import now_s
+from hacore.linux.control_group import ControlGroup, find_root
+from hacore.services import requirements, starters, systemctl
+from hacore.services.execution import pause
+from hacore.services.footprint import TICK_S, Footprint
+from hacore.services.local_host import list_conffiles
+from hacore.services.settings import TypeSettings
+from hacore.services.systemctl import UnitProperties
+from hacore.services.unit import unit_hold
+from hacore.services.unit.unit_reader import (
+    ENABLED_LINKS,
+    START_COMMANDS,
+    UnitReader,
+    list_cgroup_paths,
+    list_pids,
+    read_age_s,
+    read_start_links,
+    split_names,
+)
+
+START_WAIT_S = 10.0
+"""How long a start waits for the unit to be up; after that the start continues in the background."""
+MIN_UPTIME_S = 0.3
+"""A unit that ends sooner than this after its start counts as failed to start."""
+KILL_WAIT_S = 10.0
+"""How long to wait for the unit to be down after SIGKILL: processes may be in an uninterruptible sleep."""
+POLL_INTERVAL_S = 0.1
+
+_STEM_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}"
+_UNIT_PATTERN, _JOB_PATTERN = rf"{_STEM_PATTERN}\.(service|timer)\Z", rf"{_STEM_PATTERN}\.service\Z"
+_OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|path|target|slice|scope|device)\Z")
+_MACHINE_TARGET = re.compile(
+    r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
+)
+
+
+class UnitSettings(TypeSettings, frozen=True):
+    """The settings of a ``unit`` service."""
+
+    unit: Annotated[
+        str, Meta(pattern=_UNIT_PATTERN, description="the name of a systemd service or timer, such as nginx.service")
+    ] = ""
+    """By default, it follows from the service's id: see :func:`unit_name`."""
+    job: Annotated[
+        str, Meta(pattern=_JOB_PATTERN, description="the service that the timer activates, such as backup.service")
+    ] = ""
+    """By default, it has the name of the timer."""
+
+
+class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
+    """Manages the ``unit`` services of one node."""
+
+    usage = (
+        "unit:NAME   the systemd unit NAME.service, or as unit:NAME.timer a timer with its job;",
+        "              disable it, so that only hacore starts it",
+        "              unit; job, if the timer's Unit= is not NAME.service",
+    )
+    is_identified_by_config = True
+    stop_timeout_s: ClassVar[float] = 90.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError` for an invalid unit name, an unknown key or an invalid timeout."""
+        if other := _OTHER_UNIT.match(str(config.get("unit", sid))):
+            advice = "use an ocf service with heartbeat:Filesystem" if "mount" in other[1] else "add a .service unit"
+            problem = f"'unit' must be the name of a systemd service or timer, not a .{other[1]}"
+            raise ServiceError(f"{sid}: {problem}; {advice}")
+        UnitSettings.parse(sid, config)
+        if "job" in config and not is_timer(unit_name(sid, config)):
+            raise ServiceError(f"{sid}: only a timer has a 'job'; remove that setting, or add unit:NAME.timer")
+        for name in SystemdDriver.list_exclusive_uses(sid, config):
+            if name.endswith(("@.service", "@.timer")):
+                raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
+            if name == unit_hold.HACORE_UNIT:
+                raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        """Return the unit's name, and for a timer also that of its job."""
+        return [name for name in (unit_name(sid, config), _name_job(sid, config)) if name]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        """Return False: :meth:`kill` cancels the job that systemd has queued."""
+        return False
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        """Return the unit and its parts, and once they are down, their side effects."""
+        reader = self._open(sid, config)
+        units = reader.remember(reader.read(), update_memory)
+        if not all(map(is_down, units)):
+            return [Units(units)]
+        return [Units(units), *self._footprint(reader).list_leftovers()]
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """See :meth:`ServiceDriver.check_containment`."""
+        with as_service_error(sid):
+            reader = self._open(sid, config)
+            units = reader.read()
+            relevant = _select_relevant(units)
+            if reader.job:  # a oneshot job is meant to end with its processes
+                relevant = [unit for unit in relevant if unit.remains_after_exit]
+            if any(map(outlives_processes, relevant)):
+                return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
+            if failure := next(filter(None, map(explain_failed_stop, units)), ""):
+                return Containment(False, failure)
+            if pulled_in := _find_pulled_in(sid, units):
+                return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
+            return self._footprint(reader).check_containment(_join_pids(units), *reader.properties)
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return the units, their files or init scripts, and the programs of their start commands."""
+        reader = self._open(sid, config)
+        units = reader.read()
+        shown = [reader.properties[unit.name] for unit in units]
+        programs = re.findall(r"\{ path=(\S+)", "\n".join(properties["ExecStart"] for properties in shown))
+        files = (properties["SourcePath"] or properties["FragmentPath"] for properties in shown)
+        return Software(tuple(programs), tuple(files), units)
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search systemd, the containers and guests that the unit's commands name, and those that it has started.
+
+        Raises :class:`NoSuchServiceError` if the unit does not exist, is masked, or is an unsuitable timer.
+        """
+        with as_service_error(sid):
+            reader = self._open(sid, config)
+            units = reader.read()
+            _require_startable(reader)
+            named = starters.check_commands(*_describe_start(reader.executing))
+            started = starters.check_workloads(self._footprint(reader).list_own_workloads())
+            return Starters.join([_check_systemd_starters(reader, units), named, started])
+
+    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
+        """Yield the files, programs and users of the unit, of its parts, and of the units that only these start."""
+        reader = self._open(sid, config)
+        units = reader.read()
+        _require_startable(reader)
+        names = {name for unit in units for name in (unit.name, *_find_pulled_in(sid, [unit]))}
+        for properties in systemctl.show(sid, sorted(names), _REQUIREMENT_PROPERTIES):
+            yield from _list_unit_files(properties)
+            yield from _list_start_requirements(properties, is_named=properties["Id"] == reader.executing["Id"])
+
+    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
+        """Check that systemd has the units that this one requires, and has read the current files."""
+        reader = self._open(sid, config)
+        names = [unit.name for unit in reader.read()]
+        for unit in systemctl.show(sid, split_names(reader.executing, "Requires", "BindsTo"), ("Id", "LoadState")):
+            # A mount without a unit file appears when another member mounts it.
+            if unit["LoadState"] != "loaded" and not unit["Id"].endswith(".mount"):
+                raise NotProvisionedError(f"{sid}: it requires {unit['Id']}, whose state is {unit['LoadState']}")
+        for unit in systemctl.show(sid, names, ("Id", "NeedDaemonReload")):
+            if unit["NeedDaemonReload"] == "yes":
+                raise UnverifiableError(f"{sid}: the files of {unit['Id']} have changed; run `systemctl daemon-reload`")
+
+    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
+        """Return all names of the unit and its parts, the units of which they are part, and those that they pull in."""
+        with as_service_error(sid):
+            reader = self._open(sid, config)
+            units = reader.read()
+        names = {name for unit in units for name in split_names(reader.properties[unit.name], "Names", "PartOf")}
+        return names | {name for unit in units for name in unit.links.pulls_in}
+
+    def find_control_group(self, sid: str, config: Config) -> Path | None:
+        """Return the first cgroup that exists: for a wrapper, that of its instance."""
+        reader, root = self._open(sid, config), find_root()
+        with as_service_error(sid):
+            populated = [unit.name for unit in reader.read() if unit.pids]
+        paths = [path for name in populated for path in list_cgroup_paths(reader.properties[name])]
+        return root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
+
+    def find_output(self, sid: str, config: Config) -> str:
+        """Return the names of the unit and its parts, or only that of the unit if systemd does not answer."""
+        name = unit_name(sid, config)
+        with suppress(ServiceError, OSError):
+            return " ".join(unit.name for unit in self._open(sid, config).read())
+        return name
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
+        reader = self._open(sid, config)
+        units = reader.read()
+        if not is_down(units[0]):
+            return
+        failed = [unit.name for unit in units if is_down(unit) and _has_failures(reader.properties[unit.name])]
+        if failed:
+            systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
+        self._start_unit(reader, units)
+        units = reader.remember(reader.read(), update_memory)
+        if failure := explain_failed_start(units):
+            raise ServiceError(f"{sid}: {failure}")
+        self._hold(sid, units)  # only now, because systemd forgets the order of a unit that is down
+
+    def _start_unit(self, reader: UnitReader, units: Sequence[Unit]) -> None:
+        footprint, began_s = self._footprint(reader), now_s()
+        requests = starters.find_requests(*_describe_start(reader.executing))
+        with footprint.watch_start(*reader.properties, hands_over=outlives_processes(units[0]), requests=requests):
+            systemctl.call(reader.sid, "start", "--no-block", "--", units[0].name)
+            while any(map(is_changing, _select_started(units := reader.read()))) and now_s() < began_s + START_WAIT_S:
+                if reader.executing["Delegate"] != "yes":  # a Quadlet calls systemd, but its container is in the unit
+                    footprint.observe(_join_pids(units))
+                pause(POLL_INTERVAL_S)
+            waited_until_s = _find_end_of_wait_s(reader, units)
+            if not _find_pulled_in(reader.sid, units):  # at boot it waits for dockerd, which starts other containers
+                footprint.exclude_period(began_s, waited_until_s)
+            root, shown = find_root(), reader.properties.values()
+            footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
+
+    def adopt(self, sid: str, config: Config) -> None:
+        """Leave the stop of the units at a shutdown to hacore."""
+        with as_service_error(sid):
+            self._hold(sid, self._open(sid, config).read())
+
+    def _hold(self, sid: str, units: Sequence[Unit]) -> None:
+        try:
+            unit_hold.hold(sid, [unit.name for unit in _select_holdable(units) if not is_down(unit)])
+        except ServiceError as problem:  # the unit runs as well without it
+            self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        """Stop the units with systemd, kill their remaining processes after the timeout, and await the side effects."""
+        if timeout_s is None:
+            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
+        reader = self._open(sid, config)
+        units, footprint = self._begin_stop(reader)
+        _request_stop(reader, units)
+        unit_hold.release(sid, [unit.name for unit in _select_holdable(units)])
+        kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
+        while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
+            reader.remember(units, record_stop_progress)
+            if unstopped := [unit.name for unit in units if lacks_stop_request(unit)]:
+                systemctl.call(sid, "stop", "--no-block", "--", *unstopped)
+            if now_s() >= force_s:  # a job may wait for hacore's own stop
+                unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
+            for unit in units:
+                if now_s() >= kill_s or is_abandoned(unit):
+                    _kill_cgroup(reader.properties[unit.name], unit)
+            pause(POLL_INTERVAL_S)
+        return _finish_stop(reader, units, footprint, kill_s)
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Stop the units, and kill the processes of each as soon as systemd has sent them SIGTERM.
+
+        Not earlier, because systemd may then skip ``ExecStop=``. Stop commands must finish: they may end something
+        outside the control group, such as an address.
+        """
+        reader, give_up_s = self._open(sid, config), now_s() + self.stop_timeout_s
+        units, footprint = self._begin_stop(reader)
+        earlier = _read_processes(units)
+        _request_stop(reader, units)
+        while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
+            unstopped = [unit.name for unit in units if unit.state == "active" or lacks_stop_request(unit)]
+            unit_hold.stop_at_once(sid, unstopped)
+            for unit in filter(has_ended_stop_command, units):
+                for process in earlier.get(unit.name, ()):  # found before that state, so none is a later stop command
+                    procfs.send_signal(process, signal.SIGKILL)
+            earlier = _read_processes(units)
+            pause(POLL_INTERVAL_S / 10)
+        return _finish_stop(reader, units, footprint, now_s())
+
+    def _open(self, sid: str, config: Config) -> UnitReader:
+        return UnitReader(self.home, sid, unit_name(sid, config), _name_job(sid, config))
+
+    def _footprint(self, reader: UnitReader) -> Footprint:
+        return Footprint(self.home, reader.sid, "\n".join(map(_join_start_commands, reader.properties.values())))
+
+    def _begin_stop(self, reader: UnitReader) -> tuple[list[Unit], Footprint]:
+        """Record what can be seen only while the units run."""
+        units = reader.remember(reader.read_with_shared(), record_stop_request)
+        footprint = self._footprint(reader)
+        running = [unit for unit in units if is_service(unit.name) and unit.state in {"active", "reloading"}]
+        if running or (reader.job and _join_pids(units)):  # a oneshot job is activating until it ends
+            for properties in (reader.properties[unit.name] for unit in running):
+                began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
+                footprint.include_period(began_s, ended_s + TICK_S)
+            footprint.begin_stop(_join_pids(units), *reader.properties)
+        return units, footprint
+
+
+def unit_name(sid: str, config: Config) -> str:
+    """Return the unit's name. Raises :class:`ServiceError` if it is not the name of a service unit or a timer."""
+    name = sid.partition(":")[2]
+    default = name if is_service(name) or is_timer(name) else f"{name}.service"
+    unit: str = UnitSettings.get(sid, {"unit": default, **config}, "unit")
+    return unit
+
+
+def _name_job(sid: str, config: Config) -> str:
+    """Return the configured job of a timer; "" for a service unit. Raises :class:`ServiceError`."""
+    if not is_timer(unit := unit_name(sid, config)):
+        return ""
+    job: str = UnitSettings.get(sid, {"job": f"{unit.removesuffix('.timer')}.service", **config}, "job")
+    return job
+
+
+def _require_startable(reader: UnitReader) -> None:
+    """Raise :class:`NoSuchServiceError` unless the unit is loaded, and a timer can keep activating its job."""
+    _require_loaded(reader.sid, reader.name, reader.named)
+    if not reader.job:
+        return
+    subject, job = f"{reader.sid}: {reader.name}", " ".join(split_names(reader.named, "Triggers"))
+    if not is_service(job):
+        raise NoSuchServiceError(f"{subject} activates {job}, whose end hacore cannot verify; name a service in Unit=")
+    if job != reader.job:
+        raise NoSuchServiceError(f"{subject} activates {job}, not {reader.job}; give it the setting job={job}")
+    if reader.named["RemainAfterElapse"] == "no":
+        raise NoSuchServiceError(f"{subject} would be restarted after its last run; remove RemainAfterElapse=no")
+    _require_loaded(reader.sid, job, reader.executing)
+
+
+def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
+    subject, state = f"{sid}: {name}", properties["LoadState"]
+    if state == "not-found":
+        raise NoSuchServiceError(
+            f"{subject} does not exist on this node; install it, or find its name with `systemctl list-unit-files`"
+        )
+    if state == "masked":
+        raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {name}`")
+    if state != "loaded":
+        raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
+
+
+_REQUIREMENT_PROPERTIES = (
+    *("Id", "FragmentPath", "SourcePath", "DropInPaths", "Environment", "EnvironmentFiles", "User", "DynamicUser"),
+    *("WorkingDirectory", "RootDirectory", "RootImage", "What", "Where", *START_COMMANDS),
+)
+
+
+def _list_unit_files(properties: UnitProperties) -> Iterator[Requirement]:
+    """Yield the files that define a unit, and the configuration that belongs to its name or its package."""
+    source = "" if properties["Where"] else properties["SourcePath"]  # each node has its own /etc/fstab
+    for file in filter(None, (source or properties["FragmentPath"], *properties["DropInPaths"].split())):
+        yield from (Requirement("file", path) for path in (file, *list_conffiles(file)))
+        for line in re.findall(
+            r"^(?:Condition|Assert|LoadCredential)\w*=.*", starters.read_head(Path(file)), re.MULTILINE
+        ):
+            yield from requirements.list_named_paths(line.replace(":", " "))
+    if is_service(properties["Id"]):
+        yield from requirements.list_usual_files(properties["Id"].removesuffix(".service").partition("@")[0])
+
+
+def _list_start_requirements(properties: UnitProperties, *, is_named: bool) -> Iterator[Requirement]:
+    """Yield what the start of a unit uses. Only the named unit, or the job of a timer, is certain to be started."""
+    if properties["Where"]:
+        yield Requirement("provided", properties["Where"])
+    if properties["User"] and properties["DynamicUser"] != "yes":
+        yield Requirement("user", properties["User"])
+    for path, is_ignored in re.findall(r"(.*) \(ignore_errors=(\w+)", properties["EnvironmentFiles"]):
+        if not path.startswith("/run/"):  # an earlier command writes those
+            yield Requirement("file", path, is_named and is_ignored == "no" and "*" not in path)
+    if root := properties["RootDirectory"] or properties["RootImage"]:
+        yield Requirement("path", root, is_named)
+        return
+    commands = "\n".join(properties[name] for name in START_COMMANDS)
+    for program, is_ignored in re.findall(r"\{ path=(.+?) ; argv.* ; ignore_errors=(\w+)", commands):
+        yield Requirement("program", program, is_named and is_ignored == "no")
+    named = (
+        _join_start_commands(properties),
+        *(properties[key] for key in ("WorkingDirectory", "Environment", "What")),
+    )
+    yield from requirements.list_named_paths(" ".join(named))
+
+
+def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
+    parts = [unit.name for unit in units]
+    advice = find_starters(parts, read_start_links(reader.sid, parts))
+    found = advice.found
+    if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
+        real_id = f"unit:{parts[0].removesuffix('.service')}"
+        found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
+    return Starters(("systemd's dependencies and triggers",), found, commands=advice.commands)
+
+
+def _select_relevant(units: Sequence[Unit]) -> list[Unit]:
+    """Return the named unit, the parts that are not down, and a job, which its timer may start at any time."""
+    return [units[0], *(unit for unit in units[1:] if not is_down(unit) or unit.name in units[0].links.jobs)]
+
+
+def _select_started(units: Sequence[Unit]) -> Sequence[Unit]:
+    """Return the units for which a start waits. The job of a timer may run for hours."""
+    return units[:1] if is_timer(units[0].name) else units
+
+
+def _select_holdable(units: Sequence[Unit]) -> list[Unit]:
+    """Return the units that get a hold. That of a running job would keep a restart of hacore waiting."""
+    return [units[0], *(unit for unit in _select_started(units)[1:] if is_service(unit.name))]
+
+
+def _has_failures(properties: UnitProperties) -> bool:
+    return properties["ActiveState"] == "failed" or properties["NRestarts"] not in {"", "0"}
+
+
+def _find_end_of_wait_s(reader: UnitReader, units: Sequence[Unit]) -> float:
+    """Return when systemd began to run the commands of the units; now if they still wait for their dependencies."""
+    services = [unit for unit in _select_relevant(units) if is_service(unit.name)]
+    begun = [unit for unit in services if unit.state != "inactive" or not unit.has_job]
+    times_s = (_read_time_s(reader.properties[unit.name], "InactiveExit") for unit in begun)
+    return min(times_s, default=now_s() - POLL_INTERVAL_S)
+
+
+def _read_time_s(properties: UnitProperties, event: str) -> float:
+    """Return the time of the unit's event, converted from systemd's clock."""
+    return now_s() - read_age_s(properties, event)
+
+
+def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
+    """Return the other units that these start, and that the machine would not run without them."""
+    others = {name for unit in _select_relevant(units) for name in unit.links.pulls_in} - {unit.name for unit in units}
+    names = [
+        name for name in sorted(others) if not name.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(name)
+    ]
+    return [
+        unit["Id"]
+        for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
+        if unit["FragmentPath"]  # without a file, as for devices and the mounts of others, systemd starts nothing
+        and unit["UnitFileState"] not in {"enabled", "masked"}
+        and not any(map(_MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
+    ]
+
+
+def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
+    """Queue the stops of the sockets and paths, and that of the named unit, which systemd extends to the other parts.
+
+    A job outlives the stop of its timer, so its own stop follows. A unit that is down is included, because a start may
+    just be reaching systemd.
+    """
+    names = [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]
+    for name in (units[0].name, *units[0].links.jobs):
+        properties = reader.properties[name]
+        if properties["LoadState"] == "loaded" or properties["ActiveState"] not in STOPPED_STATES:
+            names.append(name)
+    if names:
+        systemctl.call(reader.sid, "stop", "--no-block", "--", *names)
+
+
+def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint, until_s: float) -> Observations:
+    """Return the final observations. The side effects are awaited only if nothing else is left."""
+    units = reader.remember(units, record_stop_failure)
+    if not all(map(is_down, units)) or any(map(explain_failed_stop, units)):
+        return [Units(units)]
+    was_orderly = now_s() < until_s and not any(unit.result == "timeout" or unit.memory.was_slow for unit in units)
+    return [Units(units), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
+
+
+def _join_pids(units: Iterable[Unit]) -> set[int]:
+    return {pid for unit in units for pid in unit.pids}
+
+
+def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
+    return {unit.name: [*filter(None, map(procfs.read_process, unit.pids))] for unit in units}
+
+
+def _kill_cgroup(properties: UnitProperties, unit: Unit) -> None:
+    """Kill the unit's control group; without cgroups v2, its processes one by one."""
+    if root := find_root():
+        for path in list_cgroup_paths(properties):
+            ControlGroup(root / path.removeprefix("/")).kill()
+    else:
+        for process in _read_processes([unit])[unit.name]:
+            procfs.send_signal(process, signal.SIGKILL)
+
+
+def _join_start_commands(properties: UnitProperties) -> str:
+    """Return a line per command. systemd shows arguments without their quotes."""
+    commands = "\n".join(properties[name] for name in START_COMMANDS)
+    return "\n".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands))
+
+
+def _describe_start(properties: UnitProperties) -> tuple[str, str, dict[str, str]]:
+    """Return the start commands, their directory and their variables."""
+    directory = properties["WorkingDirectory"].removeprefix("!") or "/"
+    return _join_start_commands(properties), directory, _read_variables(properties)
+
+
+def _read_variables(properties: UnitProperties) -> dict[str, str]:
+    """Return the variables of a unit of root. Those of other users must not reach the programs that hacore runs."""
+    if properties["User"] not in {"", "root", "0"}:
+        return {}
+    lines = [word.strip('"') for word in re.findall(r'"(?:\\.|[^"\\])*"|\S+', properties["Environment"])]
+    for path in re.findall(r"(.*) \(ignore_errors=", properties["EnvironmentFiles"]):
+        lines += starters.read_head(Path(path)).splitlines()
+    return {match[1]: match[2].strip("\"'") for line in lines if (match := re.match(r"(\w+)=(.*)", line.strip()))}

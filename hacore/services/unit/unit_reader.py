@@ -1,0 +1,267 @@
+"""Read a systemd unit, its parts, and what may start them. :mod:`hacore.core.evidence.units` decides what that
+means."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from hacore.core.evidence.observations import FailedCommand, TopProcess, Unit, UnitLinks, UnitMemory
+from hacore.core.evidence.units import STOPPED_STATES, StartLinks, is_service, list_own_parts, list_parts, list_relevant
+from hacore.core.operations.driver import ServiceError
+from hacore.linux import process_search, procfs
+from hacore.linux.clock import boot_id
+from hacore.linux.control_group import ControlGroup, find_root
+from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.services import systemctl
+from hacore.services.service_processes import service_file
+from hacore.services.starters import read_head
+from hacore.services.systemctl import STARTER_PROPERTIES, UnitProperties
+from hacore.services.unit import unit_hold
+
+T = TypeVar("T")
+
+RECENT_RESTART_S = 60.0
+"""For how long a restart by systemd counts as a failure. Older ones do not, so that adding a unit leaves it running."""
+START_COMMANDS = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
+ENABLED_LINKS = Path("/etc/systemd/system")
+
+_STOP_COMMANDS = ("ExecStop", "ExecStopPost")
+_FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
+_DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
+_PROPERTIES = (
+    *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),
+    *("Type", "RemainAfterExit", "ExitType", "Delegate", "Slice", "MainPID", "NRestarts", "ExecReload"),
+    *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
+    *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic", "StateChangeTimestampMonotonic"),
+    *("User", "WorkingDirectory", "Environment", "EnvironmentFiles", "FragmentPath", "SourcePath"),
+    *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy", "Triggers", "RemainAfterElapse"),
+    *START_COMMANDS,
+    *_STOP_COMMANDS,
+    *_DEPENDENCIES,
+)
+_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *STARTER_PROPERTIES)
+
+_last_parts: dict[str, list[str]] = {}
+"""By unit: its parts at the last reading. They are requested together with the unit, which saves calls."""
+
+
+class _Record(msgspec.Struct):
+    boot: str
+    memories: dict[str, UnitMemory]
+
+
+class UnitReader:
+    """Reads the unit ``name`` and its parts, for one operation on the service ``sid``.
+
+    ``job`` is the configured job of a timer, else "". All methods raise OSError and :class:`ServiceError`.
+    """
+
+    def __init__(self, home: Path, sid: str, name: str, job: str) -> None:
+        self.sid, self.name, self.job, self._path = sid, name, job, service_file(home, sid, ".units")
+        self.properties: dict[str, UnitProperties] = {}
+        """By unit, as of the last reading. The named unit is the first."""
+        self._memories = _read_memories(self._path)
+
+    @property
+    def named(self) -> UnitProperties:
+        """The properties of the named unit."""
+        return next(iter(self.properties.values()))
+
+    @property
+    def executing(self) -> UnitProperties:
+        """The properties of the unit with the commands: the job of a timer, or else the named unit."""
+        return self.properties.get(self.job, self.named)
+
+    def read(self) -> list[Unit]:
+        """Return the unit and its own parts."""
+        units = {unit.name: unit for unit in self.read_with_shared()}
+        links = {name: unit.links for name, unit in units.items()}
+        return [units[name] for name in list_own_parts(self.named["Id"], links)]
+
+    def read_with_shared(self) -> list[Unit]:
+        """Return the unit and all its parts, including those of this reader's earlier readings."""
+        earlier = [*self.properties][1:]
+        # A timer is read before its job. Otherwise it could start the job and stop in between, and both seem down.
+        names = filter(None, (self.name, self.job, *earlier, *_last_parts.get(self.name, ())))
+        shown = self._show(dict.fromkeys(names))
+        unit, *others = shown
+        # systemd forgets a running job if the timer's file is changed or removed, so the configured one counts, too.
+        jobs = {unit: tuple(sorted({others[0], *split_names(shown[unit], "Triggers")}))} if self.job else {}
+
+        def parse_links(name: str) -> UnitLinks:
+            return _parse_links(shown[name], jobs.get(name, ()))
+
+        parts = _complete(shown, self._show, lambda: list_parts(unit, {name: parse_links(name) for name in shown}))
+        _last_parts[self.name] = parts[1:]
+        self.properties = {name: shown[name] for name in (*parts, *earlier)}
+        root = find_root()
+        return [
+            _parse_unit(properties, parse_links(name), root, self._memories.get(name, UnitMemory()))
+            for name, properties in self.properties.items()
+        ]
+
+    def remember(self, units: Sequence[Unit], update: Callable[[Unit], UnitMemory]) -> list[Unit]:
+        """Record the new memory of each service unit, and return the units with it."""
+        units = [replace(unit, memory=update(unit)) if is_service(unit.name) else unit for unit in units]
+        changed = {
+            unit.name: unit.memory for unit in units if unit.memory != self._memories.get(unit.name, UnitMemory())
+        }
+        if changed:
+            self._memories |= changed
+            with suppress(OSError):  # a full disk must not prevent a probe or a stop
+                make_private_directory(self._path.parent)
+                replace_private(self._path, msgspec.json.encode(_Record(boot_id(), self._memories)))
+        return units
+
+    def _show(self, names: Collection[str]) -> dict[str, UnitProperties]:
+        shown = systemctl.show(self.sid, names, _PROPERTIES)
+        if len(shown) != len(names) or not all(properties["Id"] and properties["ActiveState"] for properties in shown):
+            raise ServiceError(f"{self.sid}: systemctl does not report whether {', '.join(names)} is active")
+        return {properties["Id"]: properties for properties in shown}
+
+
+def read_start_links(sid: str, parts: Sequence[str]) -> dict[str, StartLinks]:
+    """Return the links of these units, and of those that may start them. Raises OSError and ServiceError."""
+
+    def show(names: Collection[str]) -> dict[str, StartLinks]:
+        return {unit["Id"]: _parse_start_links(unit) for unit in systemctl.show(sid, names, _START_PROPERTIES)}
+
+    links: dict[str, StartLinks] = {}
+    _complete(links, show, lambda: list_relevant(parts, links))
+    return links
+
+
+def _complete(
+    known: dict[str, T], show: Callable[[list[str]], dict[str, T]], list_wanted: Callable[[], list[str]]
+) -> list[str]:
+    """Add units to ``known`` until it has all that are wanted, and return their names."""
+    while missing := [name for name in list_wanted() if name not in known]:
+        known |= show(missing)
+        if not known.keys() >= {*missing}:
+            raise OSError(f"systemctl does not report {', '.join(missing)}")
+    return list_wanted()
+
+
+def list_cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
+    """Return the possible paths of the unit's control group, which systemd forgets when the unit is inactive.
+
+    systemd prefixes names that the kernel uses (memory.service) with _.
+    """
+    slice_name = properties["Slice"] or "system.slice"
+    parts = [] if slice_name == "-.slice" else slice_name.removesuffix(".slice").split("-")
+    slices = "".join(f"/{'-'.join(parts[: depth + 1])}.slice" for depth in range(len(parts)))
+    return f"{slices}/{properties['Id']}", f"{slices}/_{properties['Id']}"
+
+
+def list_pids(properties: UnitProperties, root: Path | None) -> set[int]:
+    """Return the processes in the unit's control group. ``root`` is None without cgroups v2."""
+    paths = list_cgroup_paths(properties)
+    if root:
+        return {pid for path in paths for pid in ControlGroup(root / path.removeprefix("/")).pids()}
+    processes = process_search.running_processes().values()
+    return {pid for path in paths for pid in process_search.in_cgroup(processes, path)}
+
+
+def read_age_s(properties: UnitProperties, event: str) -> float:
+    """Return how long ago an event of the unit was, such as ``ActiveEnter``."""
+    return time.monotonic() - int(properties[f"{event}TimestampMonotonic"] or 0) / 1e6  # systemd's clock
+
+
+def split_names(properties: UnitProperties, *keys: str) -> tuple[str, ...]:
+    """Return the units that these properties list."""
+    return tuple(sorted({name for key in keys if properties[key] for name in shlex.split(properties[key])}))
+
+
+def _parse_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks:
+    return UnitLinks(
+        consists_of=split_names(properties, "ConsistsOf"),
+        part_of=split_names(properties, "PartOf"),
+        required_by=split_names(properties, "RequiredBy", "BoundBy"),
+        triggered_by=split_names(properties, "TriggeredBy"),
+        pulls_in=split_names(properties, *_DEPENDENCIES),
+        jobs=jobs,
+    )
+
+
+def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None, memory: UnitMemory) -> Unit:
+    pids, has_main = list_pids(properties, root), properties["ExitType"] != "cgroup"
+    main_pid = int(properties["MainPID"] or 0) if has_main else 0
+    has_unmet_condition = properties["ConditionResult"] == "no" and properties["ConditionTimestampMonotonic"] != "0"
+    return Unit(
+        name=properties["Id"],
+        state=properties["ActiveState"],
+        sub_state=properties["SubState"],
+        result=properties["Result"],
+        has_job=properties["Job"] not in {"", "0"},
+        links=links,
+        type=properties["Type"],
+        remains_after_exit=properties["RemainAfterExit"] == "yes",
+        was_skipped=has_unmet_condition or properties["LoadState"] in {"masked", "not-found"},
+        has_just_restarted=_has_just_restarted(properties),
+        invocation=properties["InvocationID"],
+        reload_pid=max(map(int, re.findall(r" ; pid=(\d+) ; ", properties["ExecReload"])), default=0),
+        pids=frozenset(pids),
+        main_pid=main_pid,
+        is_main_alive=bool(main_pid and process_search.find_process(main_pid)),
+        top_processes=_list_top_processes(pids) if has_main and not main_pid else (),
+        state_age_s=read_age_s(properties, "StateChange"),
+        has_stop_command=bool(properties["ExecStop"]),
+        failed_stop_commands=tuple(
+            FailedCommand(key, program, status, was_killed=code == "killed")
+            for key in _STOP_COMMANDS
+            for program, code, status in _FAILED_COMMAND.findall(properties[key])
+        ),
+        memory=memory,
+    )
+
+
+def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
+    processes = filter(None, map(procfs.read_process, sorted(pids)))
+    return tuple(
+        TopProcess(process.pid, process.session == process.pid) for process in processes if process.parent not in pids
+    )
+
+
+def _has_just_restarted(properties: UnitProperties) -> bool:
+    """Whether ``Restart=`` has recently started the unit. Probes miss ``auto-restart``: it usually lasts 0.1 s."""
+    return properties["NRestarts"] not in {"", "0"} and read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S
+
+
+def _parse_start_links(properties: UnitProperties) -> StartLinks:
+    name, source = properties["Id"], properties["SourcePath"]
+    enabled_for = {directory.stem for directory in ENABLED_LINKS.glob("*.*.*") if (directory / name).is_symlink()}
+    if source.startswith("/etc/init.d/"):  # a generator makes these links from those in /etc/rc?.d
+        enabled_for |= {unit for unit in split_names(properties, "WantedBy") if unit.endswith(".target")}
+    aliases = split_names(properties, "Names")
+    if any(alias.startswith("dbus-") and (ENABLED_LINKS / alias).is_symlink() for alias in aliases):
+        enabled_for.add("dbus.service")  # the bus activates it under that alias
+    return StartLinks(
+        started_by=split_names(properties, *STARTER_PROPERTIES),
+        required_by=split_names(properties, "RequiredBy", "BoundBy"),
+        enabled_for=tuple(sorted(enabled_for)),
+        consists_of=split_names(properties, "ConsistsOf"),
+        is_active=properties["ActiveState"] not in STOPPED_STATES,
+        is_boot_target="default.target" in aliases,
+        is_managed=unit_hold.name_hold(name) in split_names(properties, "Before"),
+        install_source=source if "[Install]" in read_head(Path(source)).splitlines() else "",
+    )
+
+
+def _read_memories(path: Path) -> dict[str, UnitMemory]:
+    """Return the memories of this boot."""
+    try:
+        record = msgspec.json.decode(path.read_bytes(), type=_Record)
+    except (FileNotFoundError, NotADirectoryError):
+        return {}
+    except msgspec.DecodeError as problem:
+        raise OSError(f"cannot read {path}: {problem}; delete it") from problem
+    return record.memories if record.boot == boot_id() else {}

@@ -1,0 +1,1 @@
+"""The commands `hacore local`, `sim`, `trace` and `protocol`."""

@@ -1,0 +1,138 @@
+"""``hacore local``: an emulated cluster on this machine, and its demo."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hacore.admin.api import node_queries
+from hacore.admin.cli.options import timing_option
+from hacore_lab.local.event_feed import narrate
+
+DEMO_HELP = """Show failover on this machine, with three nodes and four services.
+
+\b
+1. kill     SIGKILL every daemon of one node, and prevent their restart (the watchdog resets the node)
+2. freeze   SIGSTOP the LRM of another node
+3. update   restart the LRM of a third node, as a package update would
+
+After 1 and 2 the services must start on other nodes; during 3 they must keep running. The timeline shows the main
+decisions of the daemons, from their traces, and the resets by the emulated hardware. An overlap detector outside the
+cluster checks that no service runs twice: each service locks a file of its own, and a second instance finds it locked.
+
+The timeouts are short, but safe; see `hacore timing`. Nothing is left running.
+
+\b
+Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise;
+  2 usage error.
+"""
+
+
+@click.command(help=DEMO_HELP, short_help="Show two failovers and an update; check that no service runs twice.")
+@click.option("--keep", type=click.Path(path_type=Path), metavar="DIR", help="Use DIR, and keep traces and logs in it.")
+@click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
+def demo(keep: Path | None, as_json: bool) -> None:
+    from hacore_lab.local.demo import run_demo
+
+    def print_event(event: dict[str, Any]) -> None:
+        if as_json:
+            click.echo(json.dumps(event))
+        elif "title" in event:
+            click.secho(f"\n{event['title']}", bold=True)
+        elif sentence := narrate(event):
+            click.echo(f"{event['t']:6.1f} s  {sentence}")
+
+    verdict = run_demo(keep, print_event)
+    click.echo(json.dumps(verdict) if as_json else _format_verdict(verdict))
+    sys.exit(0 if verdict["ok"] else 1)
+
+
+def _format_verdict(verdict: dict[str, Any]) -> str:
+    lines = [click.style("\nVerdict", bold=True)]
+    for fault in verdict["faults"]:
+        what = f"{fault['seconds']:.2f} s" if fault["ok"] else click.style("NOT", fg="red")
+        lines.append(f"  {fault['name']:<8} {fault['expectation']}: {what}")
+    count = len(verdict["overlaps"])
+    overlaps = click.style(str(count), fg="red") if count else "none"
+    lines.append(f"  overlap  services that ran twice: {overlaps}")
+    lines.append(f"  traces   {_format_trace(verdict['trace'])}")
+    bounds = f"{verdict['bound_s']:.1f} s, with the master {verdict['bound_with_master_s']:.1f} s"
+    lines.append(f"  worst case by the settings: {bounds}")
+    lines.append("  ok" if verdict["ok"] else click.style("  FAILED", fg="red"))
+    return "\n".join(lines)
+
+
+def _format_trace(trace: dict[str, Any]) -> str:
+    if trace["problems"]:
+        return click.style("\n           ".join(trace["problems"]), fg="red")
+    return f"{trace['rows']} rows fired, as the tables allow; no safety property violated in {trace['lines']} lines"
+
+
+UP_HELP = """Run a local cluster: N nodes as process trees on this machine, until Ctrl-C.
+
+Each node has an emulated power supply and hardware watchdog. When its watchdog expires, all processes of the node are
+killed, including its services, and the node boots again after --boot seconds.
+
+DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set apply
+to a new one only.
+
+\b
+Examples:
+  hacore -C ~/c local up --nodes 3
+  hacore -C ~/c add proc:web --node node1 --set directory=/srv/web \\
+      --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
+  hacore -C ~/c status
+  hacore -C ~/c local power node1 off
+"""
+
+
+@click.group(short_help="Run a demo or a whole cluster on this machine.")
+def local() -> None:
+    """Run a whole cluster on this machine, to try hacore: nodes are process trees with emulated watchdogs and power.
+
+    \b
+    Examples:
+      hacore local demo                       watch two failovers and an update, in half a minute
+      hacore -C ~/c local up                  run a cluster of three nodes until Ctrl-C
+      hacore -C ~/c local power node1 off     power one of them off
+    """
+
+
+local.add_command(demo)
+
+
+@local.command(help=UP_HELP, short_help="Run a local cluster on this machine.")
+@click.option("--nodes", default=3, show_default=True, type=click.IntRange(1, 32), help="Number of nodes.")
+@click.option("--boot", "boot_s", default=2.0, show_default=True, help="Seconds until a stopped node boots again.")
+@timing_option
+@click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
+@click.pass_obj
+def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
+    from hacore_lab.local.emulated_cluster import run_local_cluster
+
+    def print_event(event: dict[str, Any]) -> None:
+        fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})
+        click.echo(json.dumps(event) if as_json else f"{event['t']:.2f}  {event['event']}  {fields}")
+
+    run_local_cluster(directory, nodes, timing, boot_s, print_event)
+
+
+@local.command(short_help="Power a local node off or on, or reset it.")
+@click.argument("name")
+@click.argument("to", type=click.Choice(["off", "on", "reset"]))
+@click.pass_obj
+def power(directory: Path, name: str, to: str) -> None:
+    """Power the node NAME of a local cluster off or on, or reset it.
+
+    Its processes are killed without warning, as in a power failure.
+
+    \b
+    Example:
+      hacore local power node1 off
+    """
+    node_queries.set_power(directory, name, to)
+    click.echo(f"{name} is {to}; see `hacore status --watch`")

@@ -1,0 +1,522 @@
+"""``hacore protocol`` and ``hacore tables``: show, draw, model-check and prove the tables."""
+
+from __future__ import annotations
+
+import gc
+import json
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import asdict, replace
+from difflib import get_close_matches
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from textwrap import shorten
+from time import perf_counter
+from typing import TYPE_CHECKING
+
+import click
+
+from hacore.admin.cli.options import json_option, needs_extra, no_cache_option, tables_option
+from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, progress_bar
+from hacore.core.protocol.catalog import TABLES, declared_names, export
+from hacore.core.protocol.table import Row, Table
+from model_check.report.symbol_lookup import find_places
+
+if TYPE_CHECKING:
+    from model_check.checks.runner import Job
+
+CHECK_HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
+
+\b
+  lint          rows that never fire, states that are never reached (Z3)
+  explore       all states of bounded configurations: safety, no deadlock, no needless reset
+  reachability  every row fires, and every event that must be possible happens
+  liveness      required progress is made in every fair run, under the assumptions that each line names
+  prove         an inductive invariant, for any number of nodes and services and for dense time (Z3)
+  tlc           TLC counts the same states as the explorer
+  must fail     weakened protocols, each of which must break a property
+  pve           each deviation of Proxmox VE HA: it must break a property, or be harmless
+  refine        each step of the model is a step of the specification in spec/ (TLC)
+  spec          the specification in spec/, and its configurations that must fail (TLC)
+
+Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The default
+takes some minutes, and --long much longer. Without a C compiler, exploring takes longer. The command stops at the first
+counterexample, and explains it: the steps that matter, each with the row that fired and what it changed, the
+consequence, and the meaning of the model's fields.
+
+Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
+a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
+
+--tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore tables
+--json`. To change a guard there, edit its `text` and delete its `tree`. hacore's tables are used where FILE has none.
+
+--upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
+printed by `hacore tables --json` of the old version, and the others run the current tables, in every order. Each step
+of a counterexample shows the version that took it.
+
+\b
+Examples:
+  hacore protocol check --quick
+  hacore tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
+  hacore protocol check --only lint --only prove
+  hacore protocol check --html report.html --junit report.xml
+  hacore protocol check --upgrade spec/releases/0.1.0.json
+
+\b
+Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that
+must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run; 2 usage
+error.
+"""
+
+
+@click.command(help=CHECK_HELP, short_help="Check the protocol: explore, prove, TLC.")
+@click.option("--quick", "level", flag_value="quick", help="Run the checks that take about half a minute.")
+@click.option("--long", "level", flag_value="long", help="Run all checks.")
+@tables_option("--tables", "path", metavar="FILE", help="Check the tables in FILE instead of hacore's.")
+@tables_option(
+    "--upgrade", "before", metavar="OLD", help="Check a cluster that runs the tables in OLD and the current ones."
+)
+@click.option(
+    "--only", "groups", multiple=True, metavar="CHECK", help="Run only these checks, such as explore; may be repeated."
+)
+@no_cache_option
+@click.option("--quiet", "-q", is_flag=True, help="Print only the checks that fail, and a summary.")
+@json_option
+@click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Also write JUnit XML.")
+@click.option("--html", type=click.Path(dir_okay=False, path_type=Path), help="Also write an HTML report.")
+@click.option("--github", is_flag=True, help="Also print workflow annotations for GitHub.")
+def check(
+    *,
+    level: str | None,
+    path: Path | None,
+    before: Path | None,
+    groups: tuple[str, ...],
+    no_cache: bool,
+    quiet: bool,
+    as_json: bool,
+    junit: Path | None,
+    html: Path | None,
+    github: bool,
+) -> None:
+    with needs_extra("check"):
+        from model_check.cache import ResultCache
+        from model_check.checks.runner import CheckRun, Level, TableSource
+        from model_check.report import formats
+        from model_check.report.html_page import as_html
+        from model_check.report.narration import abridge
+        from model_check.report.outcome import worst_verdict
+    tables = TableSource(path)
+    old = TableSource(before) if before else None
+    chosen = Level(level or "default")
+    begin = time.monotonic()
+    done = []
+    steps_shown: dict[str, str] = {}
+    ending = ""
+    with progress_bar() as advance, ExitStack() as stack:
+        run = CheckRun(chosen, tables, old, ResultCache(not no_cache, filter(None, (path, before))), advance)
+        jobs = _select_jobs(run.list_jobs(), groups)
+        for result in stack.enter_context(closing(run.run(jobs))):
+            done.append(result)
+            if not as_json and (result.verdict or not quiet):
+                shown = replace(result, violations=tuple(map(abridge, result.violations)))
+                print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
+            if ending := formats.describe_early_end(result):
+                break
+    about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
+    if before:
+        about["this run"] |= {"old tables": str(before)}
+    if as_json:
+        print_json(formats.as_json(done, about))
+    else:
+        if quiet and not before:
+            click.echo(formats.format_summary(done), nl=False)
+        failed = sum(bool(result.verdict) for result in done)
+        from_cache = [result for result in done if result.is_cached]
+        cached = f"{len(from_cache)} from the cache, " if from_cache else ""
+        click.echo(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
+    if junit:
+        junit.write_text(formats.as_junit(done))
+    if html:
+        from hacore_lab.sim.coverage import seed_runs, simulated_coverage
+
+        simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
+        html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")
+    if github:
+        click.echo("\n".join(formats.as_github(done)))
+    raise SystemExit(int(worst_verdict(done)))
+
+
+def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
+    """Return the jobs of the named checks, or all jobs if no check is named."""
+    known = dict.fromkeys(job.group for job in jobs)
+    for group in groups:
+        if group not in known:  # otherwise a CI job would pass although it has checked nothing
+            raise click.BadParameter(f"this run has no check '{group}', only {', '.join(known)}", param_hint="--only")
+    return [job for job in jobs if not groups or job.group in groups]
+
+
+COVERAGE_PAGE = Path("docs/generated/coverage.md")
+
+
+@click.command(short_help="Show which parts of the tables occur in runs.")
+@click.option("--write", is_flag=True, help=f"Write {COVERAGE_PAGE} instead.")
+@needs_extra("check")
+def coverage(*, write: bool) -> None:
+    """Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
+
+    The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, one `hacore local demo`,
+    and in a checkout some scenarios of the tests. This takes about two minutes.
+    """
+    from hacore.node.trace.reader import read_traces
+    from hacore_lab.local.demo import TIMING, Demo
+    from hacore_lab.sim.coverage import Coverage, coverage_page, measure_simulated
+    from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
+
+    real = Coverage()
+    with TemporaryDirectory(prefix="hacore-demo-") as directory:
+        Demo(Path(directory), TIMING, lambda _: None).run()
+        real.add(read_traces([Path(directory)]))
+    text = coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS)
+    if write:
+        COVERAGE_PAGE.parent.mkdir(parents=True, exist_ok=True)
+        COVERAGE_PAGE.write_text(text)
+    else:
+        click.echo(text, nl=False)
+
+
+DIAGRAM_HELP = """Draw the tables that the daemons run.
+
+For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows, and
+the meaning of each fact and action. A large table has an overview and one diagram for each state that operators see;
+README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update, a move and a
+failed start, in their order. Only missing and stale files are written; files that no table needs are removed.
+
+How to read a diagram: a box is a state, an edge is a row that may fire. The rows of a state are numbered: they are
+tried in this order, and the first whose guard holds fires. `&` is and, `|` is or, `~` is not; the page explains facts
+and actions. The colour of a row shows where it takes effect; a dashed edge ends the daemon's round.
+
+\b
+Examples:
+  hacore protocol diagram                 update diagrams/
+  hacore protocol diagram --check         list stale files, and exit with 1 if there are any; needs no Graphviz
+"""
+
+DIAGRAMS = Path("diagrams")
+UP_TO_DATE = "all files are up to date"
+
+
+@click.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
+@click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
+@json_option
+def diagram(check: bool, as_json: bool) -> None:
+    with needs_extra("diagrams"):
+        from hacore_lab.diagrams.render import generate, stale_files
+    if check:
+        stale = stale_files(TABLES.values(), DIAGRAMS)
+        verdict = f"{DIAGRAMS} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
+        click.echo(json.dumps({"stale": stale}) if as_json else "\n".join([*stale, verdict]))
+        raise SystemExit(1 if stale else 0)
+    changed = [str(path) for path in generate(TABLES.values(), DIAGRAMS)]
+    click.echo(json.dumps({"changed": changed}) if as_json else "\n".join(changed) or UP_TO_DATE)
+
+
+MUTANTS_HELP = """\
+Test mutants of the tables: tables with one change. A run that violates a safety property kills a mutant.
+
+Without options, the command tests the mutants that must be killed, in under a minute. They are listed in
+model_check/mutants/required.py.
+
+--row tests all mutants of one row in all configurations, which takes some minutes, and shows each run that kills one. A
+mutant that survives is not proved safe.
+
+\b
+Examples:
+  hacore protocol mutants
+  hacore protocol mutants --row lrm.wait.take_lock
+
+\b
+Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exist; 2 usage error.
+"""
+
+
+@click.command(help=MUTANTS_HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
+@click.option("--row", metavar="ROW", help="Test all mutants of this row, and show the runs that kill them.")
+@json_option
+@needs_extra("check")
+def mutants(*, row: str | None, as_json: bool) -> None:
+    if row:
+        _try_row(row, as_json)
+    else:
+        _check_required(as_json)
+
+
+def _try_row(row: str, as_json: bool) -> None:
+    from model_check.mutants.configs import CONFIGS
+    from model_check.mutants.operators import builtin_mutants
+    from model_check.mutants.runner import try_mutants
+
+    chosen = [mutant for mutant in builtin_mutants().values() if mutant.row == row]
+    if not chosen:
+        raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore tables`", param_hint="--row")
+    results = []
+    with progress_bar() as advance:
+        for result in try_mutants(chosen, CONFIGS, advance):
+            results.append(result)
+            if not as_json:
+                print_above_bar(str(result))
+                for step in result.steps:
+                    changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
+                    click.echo(f"  {step.number:3} {step.name}  {changes}")
+    if as_json:
+        print_json([*map(asdict, results)])
+
+
+def _check_required(as_json: bool) -> None:
+    from model_check.mutants.required import REQUIRED_KILLS
+    from model_check.mutants.runner import check_required
+
+    results = []
+    with progress_bar() as advance:
+        for result in check_required(REQUIRED_KILLS, advance):
+            results.append(result)
+            if not as_json:
+                print_above_bar(str(result))
+    if as_json:
+        print_json([*map(asdict, results)])
+    if failed := [result.mutant for result in results if not result.is_killed]:
+        row, _, _ = failed[0].partition(":")
+        raise click.ClickException(
+            f"{len(failed)} of {len(results)} mutants of model_check/mutants/required.py were not killed; "
+            f"run `hacore protocol mutants --row {row}`"
+        )
+
+
+PROVE_HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
+
+The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
+obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
+whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
+Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
+
+--smtlib also writes each obligation as a file that any SMT solver can check: it holds if the answer is `unsat`.
+
+--why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which durations
+two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
+difference from Proxmox VE HA, as named in docs/differences-from-proxmox.md.
+
+\b
+Examples:
+  hacore protocol prove                        the whole proof: up to a few minutes
+  hacore protocol prove lrm.wait crm.master.take_agent_lock
+  hacore protocol prove --why                  all weakened protocols, and when they are unsafe
+  hacore protocol prove --why power            one of them, with an example run
+  hacore protocol prove --why "active before locked"     what would follow if hacore did this like Proxmox VE HA
+
+\b
+Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
+"""
+
+
+@click.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
+@click.argument("rows", nargs=-1, metavar="[ROW]...")
+@click.option("--why", is_flag=False, flag_value="", metavar="[NAME]", help="Analyse weakened protocols instead.")
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
+)
+@click.option(
+    "--smtlib", type=click.Path(file_okay=False, path_type=Path), metavar="DIR", help="Export the obligations to DIR."
+)
+@click.option("--quiet", "-q", is_flag=True, help="Show only what is not proved, and the summary.")
+@no_cache_option
+@json_option
+@needs_extra("check")
+def prove(
+    rows: tuple[str, ...],
+    *,
+    why: str | None,
+    timeout_s: float,
+    smtlib: Path | None,
+    quiet: bool,
+    no_cache: bool,
+    as_json: bool,
+) -> None:
+    if smtlib and why is not None:
+        raise click.UsageError("--why has no obligations to export; leave out --smtlib")
+    if smtlib and any(smtlib.glob("*")):
+        raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
+    if why is not None:
+        raise SystemExit(_explain(why, as_json))
+    raise SystemExit(_prove(rows, timeout_s, smtlib, quiet=quiet, no_cache=no_cache, as_json=as_json))
+
+
+def _prove(
+    rows: tuple[str, ...], timeout_s: float, smtlib: Path | None, *, quiet: bool, no_cache: bool, as_json: bool
+) -> int:
+    from model_check.cache import ResultCache
+    from model_check.checks.unmodelled_rows import check_unmodelled_rows
+    from model_check.proof.induction import prove_all
+    from model_check.proof.known_proofs import KnownProofs
+    from model_check.proof.smtlib import SmtLibWriter
+    from model_check.proof.summary import ProofSummary, describe_obligation
+    from model_check.proof.theorem import make_prover
+
+    gc.set_threshold(50_000)  # formulas are never garbage, so collections find little
+    started_s = perf_counter()
+    make = partial(make_prover, rows, timeout_s)
+    prover = make()
+    found = []
+    if len(prover.steps) == 1:
+        raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
+    due = sum(map(len, prover.list_obligations().values()))
+    proved = KnownProofs(prover, ResultCache(not no_cache))
+    checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
+    writer = SmtLibWriter(prover, smtlib) if smtlib else None
+    with progress_bar(due) as advance:
+        for obligation in proved.complete(checked):
+            found.append(obligation)
+            if writer:
+                writer.write(obligation)
+            if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
+                print_above_bar(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
+            advance(f"{len(found)} of {due}")
+    summary = ProofSummary(rows, found, perf_counter() - started_s, check_unmodelled_rows(TABLES).problem)
+    print_answer(summary.as_json(), [str(summary)], as_json)
+    return int(summary.verdict)
+
+
+def _explain(name: str, as_json: bool) -> int:
+    from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
+    from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
+    from model_check.proof.timing_conditions import as_json as explanation_to_json
+    from model_check.proof.timing_conditions import explain, render
+    from model_check.report.outcome import Verdict
+
+    protocols = (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)
+    chosen = [
+        protocol for protocol in protocols if not name or protocol.name == name or protocol.name.startswith(f"{name}.")
+    ]
+    if not chosen and name in SUBSTITUTIONS_BY_NAME:
+        return _explain_deviation(name, as_json)
+    if not chosen:
+        names = ", ".join(protocol.name for protocol in protocols)
+        raise click.BadParameter(f"no weakened protocol is called '{name}', only {names}", param_hint="--why")
+    found = []
+    for protocol in chosen:
+        found.append(explain(protocol, with_example=bool(name) or as_json))
+        if not as_json:
+            click.echo(f"{render(found[-1])}\n")
+    if as_json:
+        print_json([explanation_to_json(explanation) for explanation in found])
+    elif not name:
+        click.echo(
+            "Add a name to --why for an example run. hacore's own protocol has no such run: hacore protocol prove."
+        )
+    return int(Verdict.PASSED if all(explanation.is_expected for explanation in found) else Verdict.BROKEN)
+
+
+def _explain_deviation(name: str, as_json: bool) -> int:
+    """Show what would follow if hacore did one thing like Proxmox VE HA."""
+    from model_check.checks.pve_deviations import check_deviation
+    from model_check.report.formats import as_json as checks_to_json
+    from model_check.report.formats import format_check, format_problem, format_violations
+
+    found = check_deviation(name)
+    if as_json:
+        print_json(checks_to_json([found]))
+    else:
+        click.echo(f"{format_check(found)}\n  {found.sentence}")
+        click.echo(format_problem(found) or "\n".join(format_violations(found)))
+    return int(found.verdict)
+
+
+@click.group(short_help="Draw, model-check and prove the protocol's tables.")
+def protocol() -> None:
+    """Draw, model-check and prove the tables that the daemons run.
+
+    \b
+    Examples:
+      hacore protocol check --quick           model-check and prove the protocol
+      hacore protocol diagram                 draw the tables into diagrams/
+      hacore tables                           read them as text
+    """
+
+
+for _command in (diagram, check, prove, mutants, coverage):
+    protocol.add_command(_command)
+
+
+TABLES_HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
+
+The first row of a state whose guard holds fires. A row shows its id, the next state (`-`: unchanged), the guard (`&`
+and, `|` or, `~` not), its actions after `do`, and after `given` what the store checks in the same transaction. `;` ends
+the daemon's round.
+
+\b
+Examples:
+  hacore tables service              what the master does with a service
+  hacore tables --where RELEASABLE   find the code behind a name that a trace or `hacore why` prints
+  hacore tables --json > tables.json all tables for other programs, with the guards as trees
+"""
+
+
+@click.command(help=TABLES_HELP, short_help="Show the protocol's states, facts and actions.")
+@click.argument("name", required=False)
+@click.option(
+    "--where", "fact_or_action", metavar="FACT", help="Show where a fact or action is declared, computed and modelled."
+)
+@json_option
+def tables(name: str | None, fact_or_action: str | None, as_json: bool) -> None:
+    if fact_or_action is not None:
+        if name is not None:
+            raise click.UsageError("--where searches all tables; leave out NAME")
+        _print_places(fact_or_action, as_json)
+        return
+    if name is not None and name not in TABLES:
+        raise click.BadParameter(f"there is no table '{name}'; existing tables: {', '.join(TABLES)}", param_hint="NAME")
+    if as_json:
+        print_json(export(TABLES[name]) if name else {each: export(table) for each, table in TABLES.items()})
+        return
+    shown = [TABLES[name]] if name else TABLES.values()
+    for table in shown:
+        click.echo("\n".join(format_table(table)))
+
+
+def _print_places(name: str, as_json: bool) -> None:
+    names = {each.name: each for each in declared_names()}
+    if name not in names:
+        similar = ", ".join(get_close_matches(name.upper(), names))
+        hint = f"similar names: {similar}" if similar else "`hacore tables` lists them all"
+        raise click.BadParameter(f"there is no fact or action '{name}'; {hint}", param_hint="--where")
+    places, sentence = find_places(names[name]), names[name].sentence
+    rows = ((f"{place.path}:{place.line}", place.role, shorten(place.text, 100)) for place in places)
+    answer = {"name": name, "sentence": sentence, "places": [asdict(place) for place in places]}
+    print_answer(answer, [f"{name}: {sentence}", *format_columns(rows)], as_json)
+
+
+def format_table(table: Table) -> Iterator[str]:
+    """Format a table: its theory, the rows of each state, and the facts and actions that they use."""
+    title = f"The {table.name} table"
+    yield from (title, "=" * len(title), "", table.theory.strip(), "")
+    for state in table.states:
+        within = f" (operators see {state.parent})" if state.parent else ""
+        yield f"{state.name}: {state.sentence}{within}"
+        yield from format_columns(_format_row(row) for row in table.by_state[state.name])
+        yield ""
+    yield "Facts, and where they come from:"
+    yield from format_columns(("", fact.name, fact.source, fact.sentence) for fact in sorted(table.facts, key=str))
+    yield from ("", "Actions, and where they take effect:")
+    yield from format_columns(
+        ("", action.name, action.scope, action.sentence) for action in sorted(table.actions, key=str)
+    )
+    yield ""
+
+
+def _format_row(row: Row) -> tuple[str, ...]:
+    does = f"  do {', '.join(map(str, row.do))}" if row.do else ""
+    given = f"  given {', '.join(map(str, row.given))}" if row.given else ""
+    why = f"  -- {row.why}" if row.why else ""
+    end = ";" if row.ends_round else ""
+    target = "-" if row.target == row.state else row.target
+    return ("", row.id, target, f"{row.guard}{does}{given}{end}{why}")

@@ -1,0 +1,355 @@
+"""``hacore sim`` and ``hacore trace``: simulate scenarios and random faults, and check recorded traces."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hacore.admin.cli.options import json_option, tables_option, trace_option
+from hacore.admin.cli.output import print_above_bar, print_json, progress_bar
+
+if TYPE_CHECKING:
+    from hacore_lab.sim.scenario_format import Scenario
+    from hacore_lab.sim.simulator_core import EventLog
+    from hacore_lab.trace_check.checker import TraceCheckResult
+
+CAMPAIGN_PROCESSES = 2
+EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
+"""Exit codes: a safety property was violated; the cluster did not converge; the simulator or a daemon crashed."""
+EXIT_CODES = {
+    "crash": EXIT_CRASHED,
+    "safety": EXIT_UNSAFE,
+    "liveness": EXIT_NOT_CONVERGED,
+    "operation": EXIT_NOT_CONVERGED,
+}
+"""The exit code for each kind of failure, the most severe first."""
+
+FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
+
+Processes are paused or killed before any request. Nodes are disconnected, lose power, reboot and are updated. Store
+calls are slow, lost or delayed. Services fail, crash and hang. Operators issue commands. In every second seed, nodes
+have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds occur. Every
+safety property is checked after every event, and once the faults stop the cluster must converge. The status must
+be true, services must run if they could, and no running service may be stopped without a reason.
+
+Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats and
+renewals change, is skipped; the last line reports how much.
+
+--around ROW targets the faults at one row of the tables. It first finds seeds in which a daemon takes the row, or all
+but one part of its guard hold. Each run then repeats one of these seeds with additional faults around that step;
+--minutes has no effect. --tables FILE runs modified tables, and reports for each failure whether hacore's own tables
+fail, too.
+
+A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of faults
+that reproduces the failure.
+
+\b
+Examples:
+  hacore sim faults --seeds 200
+  hacore sim faults --seed 1234                 repeat this seed, and print its log if it fails
+  hacore sim faults --seed 1234 --shrink        find a minimal set of its faults
+  hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
+  hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
+  hacore sim faults --seeds 50 --kind all                      also faults that last for ever, rules and checks
+  hacore sim faults --seeds 100 --around lrm.lost.quit --tables mine.json        test a changed row
+  hacore sim faults --seeds 20 --profile pve      the protocol of Proxmox VE HA
+
+\b
+Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
+  daemon crashed; 2 usage error.
+"""
+
+
+@click.command(help=FAULTS_HELP, short_help="Simulate clusters with random faults.")
+@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds.")
+@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
+@click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True)
+@click.option("--services", type=click.IntRange(0), default=4, show_default=True)
+@click.option(
+    "--minutes", type=click.FloatRange(0), default=1.0, show_default=True, help="Simulated minutes per cluster."
+)
+@click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
+@click.option("--pair", is_flag=True, help="Simulate two machines without a witness, which take over the store.")
+@click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
+@click.option("--around", metavar="ROW", help="Target the faults at this row.")
+@tables_option("--tables", help="Run the tables in this file.")
+@click.option("--shrink", is_flag=True, help="Reduce the first failing seed to a minimal set of faults.")
+@trace_option
+@json_option
+def faults(
+    *,
+    seeds: int,
+    seed: int,
+    around: str | None,
+    tables: Path | None,
+    shrink: bool,
+    trace: Path | None,
+    as_json: bool,
+    **options: Any,
+) -> None:
+    from hacore_lab.sim.faults.campaign import Campaign
+    from model_check.background import background_pool
+    from model_check.checks.table_loader import load_tables
+
+    if tables and options["profile"] != "hacore":
+        raise click.UsageError("--tables and --profile exclude each other")
+    if around and options["kinds"]:
+        raise click.UsageError("--around and --kind exclude each other")
+    if options["pair"] and options["profile"] != "hacore":
+        raise click.UsageError("--pair and --profile exclude each other")
+    options["nodes"] = 2 if options["pair"] else options["nodes"]
+    report = {"first_seed": seed, "seeds": seeds, "around": around, **options, "tables": str(tables or "")}
+    profile, numbers = options.pop("profile"), range(seed, seed + seeds)
+    own_tables = partial(load_tables, tables) if tables else None
+    campaign = Campaign(**options, load_profile=partial(_load_profile, profile), load_tables=own_tables, trace=trace)
+    if campaign.kinds:
+        campaign.check_kinds()
+    if around:
+        campaign.aim_at(around)
+    if not as_json:
+        click.echo("\n".join(campaign.describe(numbers, str(tables or profile))))
+    results = []
+    with background_pool(CAMPAIGN_PROCESSES) as pool, progress_bar(seeds) as advance:
+        for result in campaign.run(numbers, pool):
+            results.append(result)
+            if result.kind and not as_json:
+                print_above_bar(f"{campaign.unit} {result.seed}: {result.kind}: {result.text}")
+            advance(f"{len(results)} of {seeds}")
+    failed = sorted((result for result in results if result.kind), key=lambda result: result.seed)
+    hours = sum(result.simulated_s for result in results) / 3600
+    idle_hours = sum(result.idle_s for result in results) / 3600
+    cpu_hours = sum(result.cpu_s for result in results) / 3600
+    minimal = {"minimal_faults": campaign.shrink(failed[0].seed)} if shrink and failed else {}
+    if as_json:
+        report |= {"simulated_hours": hours, "idle_hours": idle_hours, "cpu_hours": cpu_hours}
+        print_json({**report, "failed": [asdict(result) for result in failed], **minimal})
+    else:
+        if minimal:
+            click.echo("\n".join(minimal["minimal_faults"]))
+        elif seeds == 1 and failed:
+            click.echo(failed[0].log)
+        rate = f"{hours / cpu_hours:.0f} cluster-hours per CPU hour" if cpu_hours else ""
+        idle = f"{idle_hours:.2f} of them idle and skipped"
+        click.echo(
+            f"{len(failed)} of {seeds} {campaign.unit}s failed; {hours:.2f} cluster-hours simulated, {idle}; {rate}"
+        )
+    failed_kinds = {result.kind for result in failed}
+    sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
+
+
+def _load_profile(name: str) -> Mapping[str, Any]:
+    from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS
+
+    return SIMULATOR_OPTIONS if name == "pve" else {}
+
+
+@click.group(short_help="Simulate clusters: scenarios and random faults.")
+def sim() -> None:
+    """Simulate clusters, in simulated time, with the same daemons and tables as on real nodes."""
+
+
+RUN_HELP = """Simulate the scenario in FILE, and print its events.
+
+A scenario is a JSON file with nodes, services, rules, settings, and lists of commands. The first list runs after 20 s,
+each following list 100 s later. A minimal example:
+
+\b
+  {"nodes": {"node1": {}, "node2": {}, "node3": {}},
+   "services": {"vm:101": {"node": "node3", "state": "started"}},
+   "commands": [["power node1 on", "power node2 on", "power node3 on"], ["power node3 off"]]}
+
+With the profile hacore, clocks drift and every operation takes time; --seed determines how much. Every safety property
+is checked after every event, and after the last command the cluster must converge: services that are requested started
+run where they may, and no others run. With the profile pve, the daemons behave like those of Proxmox VE HA and run one
+after the other; violated properties are reported at the end. See docs/simulation.md.
+
+\b
+Examples:
+  hacore sim run failover.json
+  hacore sim run failover.json --seed 7 --events out.jsonl     also write the events to a file
+  hacore sim run failover.json --profile pve --check           compare with the expected events
+
+\b
+Exit codes: 0 success; 1 the events differ from the expected ones (--check); 2 invalid scenario or usage;
+  12 a safety property was violated; 13 the cluster did not converge.
+"""
+
+
+@dataclass
+class RunResult:
+    """The result of a run."""
+
+    scenario: str
+    profile: str
+    seed: int
+    ended_s: float = 0.0
+    events: int = 0
+    difference: str = ""
+    """The first difference from the expected events."""
+    violation: str = ""
+    not_converged: str = ""
+    log: str = ""
+    """The last log lines before a violation."""
+    pve_violations: dict[str, str] = field(default_factory=dict)
+    """The violations of a run with the profile pve, by the property's name."""
+
+    @property
+    def exit_code(self) -> int:
+        if self.violation:
+            return EXIT_UNSAFE
+        if self.not_converged:
+            return EXIT_NOT_CONVERGED
+        return 1 if self.difference else 0
+
+    def summary(self) -> str:
+        if self.violation:
+            return f"SAFETY VIOLATION: {self.violation}"
+        if self.not_converged:
+            return f"DID NOT CONVERGE: {self.not_converged}"
+        return self.difference or f"ok: {self.events} events in {self.ended_s:.0f} s"
+
+
+sim.add_command(faults)
+
+
+@sim.command(help=RUN_HELP, short_help="Simulate one scenario.")
+@click.argument("file", type=click.Path(path_type=Path))
+@click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
+@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Determines delays and clocks.")
+@click.option("--check", is_flag=True, help="With --profile pve: compare with the events that FILE expects.")
+@click.option("--events", "out", type=click.Path(path_type=Path), metavar="OUT", help="Write events as JSON lines.")
+@trace_option
+@json_option
+def run(
+    file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
+) -> None:
+    from hacore_lab.sim.scenario_format import ScenarioError, read_scenario
+    from hacore_lab.sim.simulator_core import format_event
+
+    try:
+        scenario = read_scenario(file)
+        result = RunResult(scenario.name or file.stem, profile, seed)
+        events = _run_pve(scenario, result, check) if profile == "pve" else _run_hacore(scenario, result, trace)
+    except ScenarioError as problem:
+        click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
+        sys.exit(2)
+    result.events = len(events.entries)
+    if out:
+        events.write(out)
+    if as_json:
+        print_json({**asdict(result), "ok": result.exit_code == 0})
+    else:
+        for event in events.entries:
+            click.echo(format_event(event))
+        _print_result(result)
+    sys.exit(result.exit_code)
+
+
+def _print_result(result: RunResult) -> None:
+    if result.log:
+        click.echo(f"\nThe last log lines:\n{result.log}\n")
+    for name, text in result.pve_violations.items():
+        click.echo(f"Proxmox VE HA violates {name}: {text}")
+    click.echo(result.summary())
+
+
+def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
+    from hacore_lab.sim.scenario_runner import ScenarioRun
+    from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
+    from hacore_lab.sim.trace_writer import write_traces
+
+    scenario_run = ScenarioRun(scenario, result.seed)
+    try:
+        with write_traces(scenario_run.sim, trace):
+            scenario_run.run()
+    except ViolationError as problem:
+        result.violation, result.log = str(problem), scenario_run.sim.format_log()
+    except ConvergenceError as problem:
+        result.not_converged = str(problem)
+    result.ended_s = round(scenario_run.sim.now, 3)
+    return scenario_run.sim.events
+
+
+def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
+    from hacore_lab.pve.lockstep_simulator import LockstepSimulator
+    from hacore_lab.sim.simulator_core import first_difference
+
+    simulator = LockstepSimulator(scenario)
+    events = simulator.run()
+    result.ended_s, result.pve_violations = simulator.hardware.now_s, simulator.hardware.violation_log.violations
+    result.difference = first_difference(scenario.expect, events.entries) if check else ""
+    return events
+
+
+@click.group(short_help="Verify recorded traces against the protocol.")
+def trace() -> None:
+    """Check the traces of real or simulated daemons (docs/tracing.md)."""
+
+
+CHECK_HELP = """Check the traces in FILES, which may be directories, as one run of one cluster.
+
+Each recorded row must follow the tables: it exists, begins in the daemon's current state, is the first whose guard
+holds for the recorded facts, and is followed by its effect and no other. Then each daemon is replayed: given the
+recorded answers, it must make the same requests. Finally, the traces of all nodes are merged by the store's revisions,
+and the safety properties are checked.
+
+With --tla, TLC also checks for each service that the trace is a behaviour of spec/HACluster.tla.
+
+\b
+Examples:
+  hacore trace check hacore-cluster                      a local cluster, also while it runs
+  hacore sim run failover.json --trace t && hacore trace check t
+  hacore trace check alpha/lrm.jsonl beta/lrm.jsonl      two daemons only
+
+\b
+Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety property is violated; 2 there are no
+  traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
+"""
+
+
+@trace.command(help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
+@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
+@click.option("--tla", is_flag=True, help="Also check the traces against the specification with TLC.")
+@json_option
+@click.pass_context
+def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
+    from hacore.node.trace.reader import TraceError
+    from hacore_lab.trace_check.checker import check as check_traces
+    from model_check.tla.tlc import TlcError, TlcMissingError
+    from model_check.tla.trace_validation import validate_traces
+
+    try:
+        report = check_traces(files)
+        spec_results = validate_traces(files) if tla and not report.problems else []
+    except (TraceError, TlcError) as problem:
+        click.echo(f"hacore: {problem}", err=True)
+        if isinstance(problem, TraceError):
+            ctx.exit(2)
+        ctx.exit(3 if isinstance(problem, TlcMissingError) else 4)
+    ok = not report.problems and all(result.ok for result in spec_results)
+    if as_json:
+        print_json({**asdict(report), "tla": [asdict(result) for result in spec_results], "ok": ok})
+    else:
+        for violation in report.problems:
+            click.echo(str(violation))
+        for result in spec_results:
+            click.echo(result.summary())
+        refused = sum(not result.ok for result in spec_results)
+        by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
+        click.echo(_summarize_check(report) + by_tlc)
+    ctx.exit(0 if ok else EXIT_UNSAFE)
+
+
+def _summarize_check(report: TraceCheckResult) -> str:
+    """Summarize a check in one line."""
+    count = len(report.problems)
+    problems = {0: "no problems", 1: "1 problem"}.get(count, f"{count} problems")
+    size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
+    incomplete = f"; {report.partial} without their start" if report.partial else ""
+    return f"{problems}: {size}{incomplete}"

@@ -1,0 +1,241 @@
+"""Write the pages and pictures in ``diagrams/`` from the tables, and check that they are fresh.
+
+The check compares text: dot source and Markdown. An SVG depends on the version of Graphviz, so instead of its content
+the check compares the hash of the dot source from which it was drawn.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sysconfig
+from collections.abc import Iterable, Iterator
+from hashlib import sha256
+from html import unescape
+from pathlib import Path
+
+import graphviz
+
+from hacore.core.errors import HacoreError
+from hacore.core.protocol.table import Row, State, Table
+from hacore_lab.diagrams import dot
+from hacore_lab.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, STORIES, Story, group_states
+
+HEADER = f"<!-- {GENERATED_NOTICE} -->"
+
+
+def table_page(table: Table) -> str:
+    """One table's page: its theory, its picture, its rows state by state, and the words it uses."""
+    return "\n".join(
+        (
+            HEADER,
+            f"# The {table.name} table",
+            "",
+            table.theory.strip(),
+            "",
+            *_main_path_section(table),
+            f"![{table.name}]({table.name}.svg)",
+            "",
+            "## States",
+            "",
+            *_states_section(table),
+            "## Rows",
+            "",
+            "The first row of a state whose guard holds fires: `&` and, `|` or, `~` not. A row has at most one effect"
+            " outside its process; *the store checks* what must hold in the transaction that carries the effect.",
+            "",
+            *(line for shown, states in group_states(table).items() for line in _rows_section(table, shown, states)),
+            *_names_section(table),
+        )
+    )
+
+
+def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
+    """The page that lists all tables, and shows the stories."""
+    rows = [
+        (f"[{table.name}]({table.name}.md)", f"[picture]({table.name}.svg)", len(table.states), len(table.rows))
+        for table in tables
+    ]
+    text = "Everything that the daemons decide is in these tables. The files here are generated from them."
+    listing = markdown_table(("table", "", "states", "rows"), rows)
+    pictures = (f"## {story.title}\n\n![{story.title}](story.{story.name}.svg)\n" for story in stories)
+    return "\n".join((HEADER, "# Tables", "", text, "", *listing, *pictures))
+
+
+def _main_path_section(table: Table) -> Iterator[str]:
+    if dot.has_main_path(table):
+        yield from (f"![{table.name}: the main path]({table.name}.main_path.svg)", "")
+
+
+def _states_section(table: Table) -> Iterator[str]:
+    yield from markdown_table(
+        ("state", "", "operators see"),
+        (
+            (
+                f"`{state.name}`",
+                f"{state.sentence}{_state_marks(table, state)}",
+                f"`{state.public_name}`" if state.parent else "",
+            )
+            for state in table.states
+        ),
+    )
+
+
+def _state_marks(table: Table, state: State) -> str:
+    marks = [text for text, holds in (("initial", state.name == table.initial), ("final", state.final)) if holds]
+    return f" *({', '.join(marks)})*" if marks else ""
+
+
+def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator[str]:
+    """The rows of what operators see as one state, with its picture if the table is drawn in several."""
+    rows = [row for state in states for row in table.by_state[state.name]]
+    if not rows:
+        return
+    yield from (f"### {shown}", "")
+    if len(table.rows) > MAX_ROWS_PER_DIAGRAM:
+        yield from (f"![{table.name}.{shown}]({table.name}.{shown}.svg)", "")
+    columns = ("state", "", "row", "guard", "target", "does", "the store checks", "ends round", "why")
+    yield from markdown_table(columns, (_row_cells(table, row) for row in rows))
+
+
+def _row_cells(table: Table, row: Row) -> tuple[object, ...]:
+    place = table.by_state[row.state].index(row) + 1
+    return (
+        f"`{row.state}`" if place == 1 else "",
+        place,
+        f"`{row.id}`",
+        f"`{row.guard}`",
+        "stays" if row.target == row.state else f"`{row.target}`",
+        ", ".join(f"`{action}` ({action.scope})" for action in row.do),
+        ", ".join(f"`{fact}`" for fact in row.given),
+        "yes" if row.ends_round else "",
+        row.why,
+    )
+
+
+def _names_section(table: Table) -> Iterator[str]:
+    yield from ("## Facts", "")
+    facts = ((f"`{fact}`", fact.source, fact.sentence) for fact in sorted(table.facts, key=str))
+    yield from markdown_table(("fact", "who checks it", ""), facts)
+    if table.assumptions:
+        yield from ("Of these facts the table assumes:", "")
+        yield from (f"- `{guard}`" for guard in table.assumptions)
+        yield ""
+    yield from ("## Actions", "")
+    actions = ((f"`{action}`", action.scope, action.sentence) for action in sorted(table.actions, key=str))
+    yield from markdown_table(("action", "takes effect on", ""), actions)
+
+
+def markdown_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Iterator[str]:
+    """A Markdown table and an empty line. A bar within a cell would end it, even between backquotes."""
+    columns = tuple(columns)
+    yield f"| {' | '.join(columns)} |"
+    yield "|" + " --- |" * len(columns)
+    for row in rows:
+        cells = (str(cell).replace("|", r"\|") for cell in row)
+        yield f"| {' | '.join(cells)} |"
+    yield ""
+
+
+GENERATED_SUFFIXES = {".dot", ".svg", ".md"}
+
+FONTS = "ui-monospace, Menlo, Consolas, 'DejaVu Sans Mono', 'Liberation Mono', monospace"
+CHARACTER_WIDTH = 0.6
+"""Width of a character in units of the font size: in Courier, and within a few percent in all fixed-width fonts."""
+
+
+def generate(tables: Iterable[Table], directory: Path) -> list[Path]:
+    """Bring a directory up to date: write what is missing or stale, remove what is left over. Returns what changed."""
+    directory.mkdir(parents=True, exist_ok=True)
+    wanted = expected_files(tables)
+    changed = []
+    for path, fault in _find_differences(wanted, directory):
+        changed.append(path)
+        if fault == "left over":
+            path.unlink()
+        elif path.suffix == ".svg":
+            path.write_text(render_svg(wanted[f"{path.stem}.dot"]))
+        else:
+            path.write_text(wanted[path.name])
+    return changed
+
+
+def stale_files(tables: Iterable[Table], directory: Path) -> list[str]:
+    """What ``generate`` would change, one line a file."""
+    return [f"{path.name}: {fault}" for path, fault in _find_differences(expected_files(tables), directory)]
+
+
+def expected_files(tables: Iterable[Table]) -> dict[str, str]:
+    """Every generated file but the SVGs, by name."""
+    tables = tuple(tables)
+    pages = {f"{table.name}.md": table_page(table) for table in tables}
+    sources = {f"{name}.dot": text for table in tables for name, text in dot.dot_sources(table).items()}
+    by_name, rows = {table.name: table for table in tables}, {row.id for table in tables for row in table.rows}
+    stories = [story for story in STORIES if all(step.row in rows for step in story.steps)]
+    sources |= {f"story.{story.name}.dot": dot.story_source(story, by_name) for story in stories}
+    return {"README.md": index_page(tables, stories), **pages, **sources}
+
+
+def render_svg(source: str) -> str:
+    """Draw dot source. The SVG contains the hash of the source, but not the name and version of Graphviz."""
+    drawn = _draw(source)
+    return f"<!-- {_stamp(source)} -->\n{_fix_text_widths(drawn[drawn.index('<svg') :])}"
+
+
+def find_renderer() -> str:
+    """Graphviz's own ``dot``, or else ``graphviz-pure``, which pip puts beside the Python that runs this."""
+    here = sysconfig.get_path("scripts")
+    found = shutil.which("dot") or shutil.which("graphviz-pure") or shutil.which("graphviz-pure", path=here)
+    if not found:
+        raise HacoreError("found neither Graphviz's dot nor graphviz-pure: pip install hacore[diagrams]")
+    return found
+
+
+def _draw(source: str) -> str:
+    """Run Graphviz. The package graphviz has no parameter for the program, only the variable DOT_BINARY."""
+    command = graphviz.backend.dot_command
+    before, command.DOT_BINARY = command.DOT_BINARY, Path(find_renderer())
+    try:
+        return str(graphviz.Source(source).pipe(format="svg", encoding="utf-8", quiet=True))
+    finally:
+        command.DOT_BINARY = before
+
+
+def _fix_text_widths(svg: str) -> str:
+    """Make text as wide as the layout assumes, whatever font displays it.
+
+    Browsers stretch each text to its ``textLength``. Other renderers ignore it, but have a fixed-width font.
+    """
+
+    def set_length(match: re.Match[str]) -> str:
+        attributes, size, text = match.groups()
+        length = len(unescape(text)) * float(size) * CHARACTER_WIDTH
+        return f'<text {attributes} textLength="{length:.2f}" lengthAdjust="spacingAndGlyphs">{text}</text>'
+
+    svg = re.sub(r' font-family="[^"]*"', "", svg).replace("<svg", f'<svg font-family="{FONTS}"', 1)
+    return re.sub(r'<text ([^>]*font-size="([\d.]+)"[^>]*)>([^<]*)</text>', set_length, svg)
+
+
+def _stamp(source: str) -> str:
+    return f"{dot.GENERATED_NOTICE} sha256 of the dot source: {sha256(source.encode()).hexdigest()}"
+
+
+def _find_differences(wanted: dict[str, str], directory: Path) -> Iterator[tuple[Path, str]]:
+    """Each file to write or to remove, and why."""
+    pictures = {f"{Path(name).stem}.svg": text for name, text in wanted.items() if name.endswith(".dot")}
+    for name, text in sorted((wanted | pictures).items()):
+        path = directory / name
+        if not path.exists():
+            yield path, "missing"
+        elif _stamp(text) not in _read(path) if name in pictures else _read(path) != text:
+            yield path, "stale"
+    ours = (
+        path
+        for path in sorted(directory.glob("*.*"))
+        if path.suffix in GENERATED_SUFFIXES and dot.GENERATED_NOTICE in _read(path)
+    )
+    yield from ((path, "left over") for path in ours if path.name not in wanted | pictures)
+
+
+def _read(path: Path) -> str:
+    return path.read_text(errors="replace")

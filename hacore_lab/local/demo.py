@@ -1,0 +1,256 @@
+"""The demo: a local cluster, injected faults, and a check by the overlap detector, which is independent of the
+cluster."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from hacore.admin.api.node_queries import LocalClusterError, call_cluster
+from hacore.core.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
+from hacore.core.errors import OperationFailedError, RefusedError
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
+from hacore.core.protocol.requests import Snapshot, Unavailable
+from hacore.linux.clock import now_s
+from hacore.linux.own_process import handle_signals, own_command
+from hacore.linux.procfs import descendants
+from hacore.node.config.directory import create, read_settings, store_path, timing_of
+from hacore.node.runtime.supervisor import is_daemon
+from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local import overlap_detector
+from hacore_lab.local.event_feed import EventFeed
+from hacore_lab.trace_check.checker import check
+
+NODES = ("node1", "node2", "node3")
+SERVICES = {"proc:web": "node1", "proc:db": "node1", "proc:mail": "node2", "proc:cache": "node3"}
+TIMING = {"round_s": 0.5, "call_timeout_s": 0.25, "hardware_s": 0.75, "margin_s": 0.25, "monitor_s": 2.0}
+BOOT_DELAY_S = 30.0
+"""Long enough for a failover to finish before the failed node is back."""
+WAIT_TIMEOUT_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class FaultResult:
+    """The result of one fault: what was expected, whether it happened, and after how many seconds."""
+
+    name: str
+    expectation: str
+    ok: bool
+    seconds: float
+
+
+def run_demo(keep: Path | None, report: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Run the demo, and return the verdict of :meth:`Demo.run`.
+
+    Traces and logs remain in the directory ``keep``, if one is given. Raises RefusedError if that is not empty.
+    """
+    if keep and any(keep.glob("*")):
+        raise RefusedError(f"{keep} is not empty; choose a new directory")
+    with tempfile.TemporaryDirectory(prefix="hacore-demo-") as scratch:
+        return Demo((keep or Path(scratch)).resolve(), TIMING, report).run()
+
+
+class Demo:
+    """A demo in ``directory``. ``report`` is called with each event of the timeline."""
+
+    def __init__(self, directory: Path, timing: dict[str, Any], report: Callable[[dict[str, Any]], None]) -> None:
+        self.directory, self.settings, self.report = directory, timing, report
+        self.detector_dir = directory / "overlap_detector"
+        self.feed = EventFeed(directory, self.detector_dir, report)
+
+    def run(self) -> dict[str, Any]:
+        """Inject the faults one after the other, and return the result. Raises HacoreError."""
+        create(self.directory, NODES, self.settings)
+        self.detector_dir.mkdir()
+        timing = timing_of(read_settings(self.directory))
+        self.store = SqliteStore(store_path(self.directory), 2.0)
+        self._add_services()
+        with self._local_cluster():
+            self._report_title(f"Start three nodes and {len(SERVICES)} services")
+            self._wait_or_fail(
+                "all services to start",
+                lambda: set(overlap_detector.running_services(self.detector_dir)) == set(SERVICES),
+            )
+            self._wait_or_fail("all services to be reported as running", self._is_settled)
+            faults = [self._kill(), self._freeze(), self._update()]
+        overlaps = overlap_detector.find_overlaps(overlap_detector.read_events(self.detector_dir))
+        trace_report = check([self.directory])
+        return {
+            "ok": not overlaps and not trace_report.problems and all(fault.ok for fault in faults),
+            "faults": [dump(fault) for fault in faults],
+            "overlaps": overlaps,
+            "trace": {
+                "lines": trace_report.lines,
+                "rows": trace_report.rows,
+                "problems": [str(problem) for problem in trace_report.problems],
+            },
+            "bound_s": timing.failover_s,
+            "bound_with_master_s": timing.failover_with_master_s,
+        }
+
+    # ---------------------------------------------------------------------------------------------------- faults
+
+    def _kill(self) -> FaultResult:
+        """Kill the master's node, so that a new master must be elected as well."""
+        node = Lock.from_document(self._read()[MANAGER_LOCK_KEY]).owner
+        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, the master's node, with no restart")
+
+        def kill() -> None:
+            # Otherwise the node's main process would restart the daemons, and the services would keep running.
+            os.kill(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"], signal.SIGSTOP)
+            for pid in self._daemon_pids(node):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+
+        return self._failover("kill", node, kill)
+
+    def _freeze(self) -> FaultResult:
+        node = self._node_with_services()
+        self._report_title(f"2. freeze: SIGSTOP to the LRM of {node}")
+        return self._failover(
+            "freeze", node, lambda: self._stop_outside_transactions(self._daemon_pids(node, "lrm")[0])
+        )
+
+    def _stop_outside_transactions(self, pid: int) -> None:
+        """Stop a process that holds no lock of the SQLite store: otherwise it would block all writers, which is another
+        fault."""
+        store = SqliteStore(store_path(self.directory), 0.3)
+        os.kill(pid, signal.SIGSTOP)
+        while isinstance(store.transact({}, {"demo": now_s()}), Unavailable):
+            os.kill(pid, signal.SIGCONT)
+            time.sleep(0.1)
+            os.kill(pid, signal.SIGSTOP)
+        store.close()
+
+    def _failover(self, name: str, node: str, fail: Callable[[], None]) -> FaultResult:
+        before = overlap_detector.running_services(self.detector_dir)
+        others = {sid: location for sid, location in before.items() if location[0] != node}
+        began_s = now_s()
+        fail()
+        ok = self._wait_for(lambda: self._is_evacuated(node) and self._is_settled())
+        start_times = [
+            event["t"]
+            for event in overlap_detector.read_events(self.detector_dir)
+            if event["event"] == "up" and event["t"] > began_s
+        ]
+        untouched = others.items() <= overlap_detector.running_services(self.detector_dir).items()
+        expectation = (
+            f"{len(before) - len(others)} service(s) of {node} run elsewhere, {len(others)} other(s) undisturbed"
+        )
+        return FaultResult(name, expectation, ok and untouched, max(start_times, default=now_s()) - began_s)
+
+    def _update(self) -> FaultResult:
+        self._wait_or_fail("a node that is back", lambda: len(self._active_nodes()) > 0)
+        node = self._node_with_services()
+        self._report_title(f"3. update: restart the LRM of {node}, services untouched")
+        before = overlap_detector.running_services(self.detector_dir)
+        generation = lrm_of(self._read(), node).generation
+        began_s = now_s()
+        os.kill(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"], signal.SIGHUP)
+        done = self._wait_for(lambda: self._is_back(node, generation) and self._is_settled())
+        untouched = overlap_detector.running_services(self.detector_dir) == before
+        return FaultResult("update", f"the services of {node} ran on", done and untouched, now_s() - began_s)
+
+    # ------------------------------------------------------------------------------------------------- observing
+
+    def _read(self) -> Snapshot:
+        answer = self.store.read(("",))
+        return Snapshot({}, 0) if isinstance(answer, Unavailable) else answer
+
+    def _is_evacuated(self, node: str) -> bool:
+        running = overlap_detector.running_services(self.detector_dir)
+        return set(running) == set(SERVICES) and all(where != node for where, _ in running.values())
+
+    def _is_settled(self) -> bool:
+        """Whether every service is started, and its LRM has reported that it runs."""
+        snapshot = self._read()
+        records = status_of(snapshot).services
+        return set(records) == set(SERVICES) and all(
+            record.state == "started" and lrm_of(snapshot, record.node).results.get(record.request_id) == "success"
+            for record in records.values()
+        )
+
+    def _active_nodes(self) -> list[str]:
+        snapshot = self._read()
+        return [
+            node
+            for node in NODES
+            if lrm_of(snapshot, node).mode == "active" and status_of(snapshot).nodes[node] == "online"
+        ]
+
+    def _is_back(self, node: str, generation: int) -> bool:
+        """Whether the node's LRM has restarted since ``generation``, and is active again."""
+        lrm = lrm_of(self._read(), node)
+        return lrm.generation > generation and lrm.mode == "active"
+
+    def _node_with_services(self) -> str:
+        """Return an active node that runs services."""
+        running = overlap_detector.running_services(self.detector_dir)
+        return sorted({where for where, _ in running.values()} & set(self._active_nodes()))[-1]
+
+    def _daemon_pids(self, node: str, kind: str = "") -> list[int]:
+        """Return the pids of a node's daemons, found through the process tree."""
+        init = call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"]
+        kinds = [kind] if kind else ["watchdog", "crm", "lrm"]
+        return [pid for pid in descendants(init) if any(is_daemon(pid, each) for each in kinds)]
+
+    def _wait_for(self, condition: Callable[[], bool]) -> bool:
+        until_s = now_s() + WAIT_TIMEOUT_S
+        while not (is_true := condition()) and now_s() < until_s:
+            self.feed.show()
+            time.sleep(0.05)
+        self.feed.show()
+        return is_true
+
+    def _wait_or_fail(self, expected: str, condition: Callable[[], bool]) -> None:
+        if not self._wait_for(condition):
+            raise OperationFailedError(f"timed out after {WAIT_TIMEOUT_S:g} s waiting for {expected}")
+
+    def _report_title(self, title: str) -> None:
+        self.feed.show()
+        self.report({"title": title})
+
+    # ---------------------------------------------------------------------------------------------------- set-up
+
+    def _add_services(self) -> None:
+        serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
+        resources = {
+            sid: Resource(
+                node,
+                if_isolated="kill",
+                shared_storage=False,
+                config={"command": f'exec {serve} {sid} "$HACORE_NODE_NAME"'},
+            )
+            for sid, node in SERVICES.items()
+        }
+        self.store.transact({}, {RESOURCES: dump(resources)})
+
+    @contextmanager
+    def _local_cluster(self) -> Iterator[None]:
+        command = own_command(self.directory, "local", "up", "--boot", str(BOOT_DELAY_S), "--json")
+        # These signals end this process like Ctrl-C, so that the cluster is stopped first.
+        with handle_signals((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)):
+            cluster = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+            try:
+                self._wait_or_fail("the local cluster to start", self._is_up)
+                yield
+                self.feed.show()
+            finally:  # after any exception, a closed output included
+                cluster.terminate()
+                cluster.wait()
+
+    def _is_up(self) -> bool:
+        try:
+            return bool(call_cluster(self.directory, {"do": "status"}))
+        except LocalClusterError:
+            return False

@@ -1,0 +1,92 @@
+"""The timeline of a local cluster, as events and as sentences.
+
+Its sources are the traces, the emulated hardware and the overlap detector.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from hacore.linux.clock import now_s
+from hacore_lab.local.overlap_detector import LOG_NAME
+
+_SENTENCES = {
+    ("hardware", "watchdog_reset"): "The watchdog resets {node}, which ends everything on it.",
+    ("overlap_detector", "up"): "{sid} runs on {node}.",
+    ("overlap_detector", "overlap"): "{sid} RUNS TWICE: a second copy has started on {node}.",
+    ("crm", "daemon_state", "master"): "{actor} becomes master.",
+    ("crm", "fence_started"): "{node} is silent, so the master marks it for fencing.",
+    ("crm", "fence_done"): "The lock of {node} has expired, and the master has taken it: nothing runs there any more.",
+    ("crm", "service_state", "freeze"): "The master freezes {sid}: it runs on, but is left alone.",
+    ("watchdog", "watchdog_state", "expired"): "The deadline of {actor} has passed, so its watchdog is no longer fed.",
+    ("watchdog", "watchdog_state", "closed"): "The LRM of {actor} closes its watchdog.",
+}
+"""By the kind of actor, the event, and for a change of state the new state."""
+_THAW = "The new LRM of {node} guards {sid} again."
+
+
+def narrate(event: dict[str, Any]) -> str:
+    """Return a sentence for an event of :class:`hacore_lab.local.event_feed.EventFeed`; "" if the event is a detail."""
+    node, _, kind = event["actor"].rpartition("/")
+    about = event["about"]
+    key = (kind, event["event"], about["to"]) if "to" in about else (kind, event["event"])
+    return (_THAW if about.get("from") == "freeze" else _SENTENCES.get(key, "")).format_map({"actor": node, **about})
+
+
+ROUTINE_EVENTS = frozenset({"cluster_up", "cluster_stopping", "cluster_down", "service_added", "service_starting"})
+
+
+class EventFeed:
+    """Calls ``report`` once for each event, in order. Times are in seconds since the timeline was created."""
+
+    def __init__(self, directory: Path, detector_dir: Path, report: Callable[[dict[str, Any]], None]) -> None:
+        self.directory, self.detector_dir, self.report = directory, detector_dir, report
+        self.began_s = now_s()
+        self._offsets: dict[Path, int] = {}
+
+    def show(self) -> None:
+        """Report the events since the last call."""
+        events = [*self._read_traces(), *self._read_events(self.directory / "events.jsonl", "hardware")]
+        events += self._read_events(self.detector_dir / LOG_NAME, "overlap_detector")
+        for event in sorted(events, key=lambda event: float(event["t"])):
+            event["t"] = round(event["t"] - self.began_s, 3)
+            self.report(event)
+
+    def _read_traces(self) -> Iterator[dict[str, Any]]:
+        for path in sorted(self.directory.glob("nodes/*/trace/*.jsonl")):
+            for line in self._new_lines(path):
+                if "event" in line and line["event"] not in ROUTINE_EVENTS:
+                    actor = f"{line['node']}/{line['daemon']}"
+                    yield {"t": line["t"], "actor": actor, "event": line["event"], "about": line["about"]}
+
+    def _read_events(self, path: Path, actor: str) -> Iterator[dict[str, Any]]:
+        for line in self._new_lines(path):
+            if line["event"] not in ROUTINE_EVENTS:
+                fields = {key: value for key, value in line.items() if key not in {"t", "event", "pid"}}
+                yield {"t": line["t"], "actor": actor, "event": line["event"], "about": fields}
+
+    def _new_lines(self, path: Path) -> list[dict[str, Any]]:
+        """Return the complete lines written since the last call."""
+        if not path.exists():
+            return []
+        offset = self._offsets.get(path, 0)
+        if path.stat().st_size < offset:  # it was rotated
+            offset = 0
+        with path.open("rb") as file:
+            file.seek(offset)
+            text = file.read()
+        complete = text[: text.rfind(b"\n") + 1]
+        self._offsets[path] = offset + len(complete)
+        return [line for text in complete.splitlines() if (line := _parse_line(text))]
+
+
+def _parse_line(line: bytes) -> dict[str, Any]:
+    """Parse a line; return an empty one if a killed writer has left it incomplete."""
+    try:
+        parsed: dict[str, Any] = json.loads(line)
+    except ValueError:
+        return {}
+    return parsed

@@ -1,0 +1,279 @@
+"""The state that all simulated nodes share: the store, the load, and which node runs which services.
+
+The digits in the id of a service of type ``fa`` determine how it fails. After the first digit, which has no meaning:
+
+1. how many starts fail
+2. how many moves fail
+3. whether it cannot be stopped
+4. unused
+5. the number of the only node on which starts and moves fail (0: all nodes)
+
+A service of type ``group`` has the parts :data:`GROUP_PARTS`. It runs on a node while any part does, so a group with
+a single owner has no part on a second node.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
+from hacore.core.operations.driver import Config
+from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
+
+
+class MemoryStore:
+    """Keeps documents in memory. Readers share their values, which are never changed in place."""
+
+    def __init__(self) -> None:
+        self.documents: dict[str, Document] = {}
+        self.revision = 0
+
+    def __getitem__(self, key: str) -> Document:
+        return self.documents.get(key, ABSENT)
+
+    def read(self, prefixes: tuple[str, ...]) -> Snapshot:
+        return Snapshot({k: d for k, d in self.documents.items() if k.startswith(prefixes)}, self.revision)
+
+    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict:
+        for key, revision in checks.items():
+            if self[key].revision != revision:
+                return Conflict(key)
+        self.revision += 1
+        self.documents.update({key: Document(value, self.revision) for key, value in writes.items()})
+        return Committed(self.revision)
+
+    def expire_lock(self, key: str, revision: int) -> None:
+        """Free a lock, unless it was written since this revision, as the cluster file system of Proxmox VE does."""
+        if self[key].revision == revision:
+            self.documents[key] = Document({**self[key].value, "owner": ""}, revision)
+
+
+GROUP_PARTS = ("ocf:address", "ocf:disk", "unit:server")
+"""The parts of each group, in start order."""
+
+
+def list_parts(sid: str) -> tuple[str, ...]:
+    """Return the parts of a group, or else the service itself."""
+    return GROUP_PARTS if sid.startswith("group:") else (sid,)
+
+
+def name_part(sid: str, part: str) -> str:
+    """Return a name for a part that is unique among all groups; for any other service, its id."""
+    return sid if part == sid else member_key(sid, part)
+
+
+def failure_digit(sid: str, position: int) -> int:
+    """Return the digit at this position of a failing service's id; 0 for any other service."""
+    kind, _, name = sid.partition(":")
+    return int(name[position]) if kind == "fa" and position < len(name) and name[position].isdecimal() else 0
+
+
+@dataclass
+class Services:
+    """The running services, and the effects of starting, stopping and moving them."""
+
+    running: dict[str, set[str]]
+    """The services that run, by node."""
+    store: MemoryStore
+    """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
+    abandoned: set[str] = field(default_factory=set)
+    """Locked services whose operation has ended. They can be stopped."""
+    upgrades: set[tuple[str, str]] = field(default_factory=set)
+    """The nodes and services whose package is being upgraded."""
+    with_local_data: set[str] = field(default_factory=set)
+    """Services whose data must be moved with them."""
+    pinned: set[str] = field(default_factory=set)
+    """Services whose data cannot be moved."""
+    owners: dict[str, str] = field(default_factory=dict)
+    """By service of type ``guest``: the node with which it is registered."""
+    failing: set[str] = field(default_factory=set)
+    """Services whose starts currently fail."""
+    stuck: set[str] = field(default_factory=set)
+    """Services that currently cannot be stopped or moved."""
+    hanging: set[str] = field(default_factory=set)
+    """Services that currently take long to start, stop or move."""
+    stalling: set[str] = field(default_factory=set)
+    """Services whose next live move makes no progress."""
+    missing_images: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a service that can neither start nor arrive there."""
+    unresponsive: set[str] = field(default_factory=set)
+    """Services whose manager currently hangs, so that probes get no answer."""
+    on_shared_storage: set[str] = field(default_factory=set)
+    """Services whose kill leaves a write pending."""
+    uncontained: set[str] = field(default_factory=set)
+    """Services that survive a kill unnoticed."""
+    undetectable: set[str] = field(default_factory=set)
+    """Services of which an examination misses that they use shared storage, or are not contained."""
+    hidden: set[str] = field(default_factory=set)
+    """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
+    check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)
+    """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
+    started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
+    """By node: the start records of its services."""
+    started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the start records of parts, each with its group."""
+    down_parts: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    """By node and running service: the parts that do not run."""
+    empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the services whose ``unit`` is still active after the crash of its instance."""
+    stopped_timers: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a timer that was stopped outside hacore. Its job continues, so the service still runs."""
+    hung: set[tuple[str, str]] = field(default_factory=set)
+    """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
+    never_healthy: set[tuple[str, str]] = field(default_factory=set)
+    """The same, but also after a restart."""
+    failing_parts: set[tuple[str, str]] = field(default_factory=set)
+    """Groups, each with a part whose starts fail as long as it is optional."""
+    driver_calls: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
+    """By ``start`` or ``stop``, node, service and part: how often hacore has tried that."""
+    failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """The number of failed attempts in a row, by service and action."""
+
+    def is_running(self, node: str, sid: str) -> bool:
+        return sid in self.running[node]
+
+    def running_parts(self, node: str, sid: str) -> list[str]:
+        """Return the parts that run on the node, in start order."""
+        down = self.down_parts.get((node, sid), ())
+        return [part for part in list_parts(sid) if part not in down] if self.is_running(node, sid) else []
+
+    def answers(self, node: str, sid: str, part: str = "") -> bool:
+        """Whether a health check of the service, or of one part, passes. The former needs no optional part."""
+        running, silent = self.running_parts(node, sid), self.hung | self.never_healthy
+        parts = [part] if part else [it for it in list_parts(sid) if not self._is_optional(sid, it)]
+        return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
+
+    def _is_optional(self, sid: str, part: str) -> bool:
+        with suppress(TypeError, KeyError):
+            return part != sid and part.partition(":")[2] in self.store[RESOURCES].value[sid]["optional_members"]
+        return False
+
+    def _set_running_parts(self, node: str, sid: str, parts: Collection[str]) -> None:
+        self.stopped_timers.discard((node, sid))
+        self.hung -= {(node, name_part(sid, part)) for part in list_parts(sid) if part not in parts}
+        if parts:
+            self.running[node].add(sid)
+            self.down_parts[node, sid] = {*list_parts(sid)}.difference(parts)
+        else:
+            self.running[node].discard(sid)
+            self.down_parts.pop((node, sid), None)
+
+    def crash(self, node: str, sid: str, part: str) -> None:
+        """End one part without a stop. A timer leaves its job running."""
+        if sid.endswith(".timer") and self.is_running(node, sid):
+            self.stopped_timers.add((node, sid))
+            return
+        if part.startswith("unit:") and part in self.running_parts(node, sid):
+            self.empty_wrappers[node].add(sid)
+        self._end(node, sid, part)
+
+    def _end(self, node: str, sid: str, part: str) -> None:
+        self._set_running_parts(node, sid, {*self.running_parts(node, sid)} - {part})
+
+    def start(self, node: str, sid: str, part: str) -> None:
+        """Start a service or one of its parts. The start of a group that fails does so at its last part."""
+        if (sid, part) in self.failing_parts and self._is_optional(sid, part):
+            return
+        is_last = part == list_parts(sid)[-1]
+        is_failing = sid in self.failing or (node, sid) in self.missing_images
+        if not (is_last and (is_failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
+            self._set_running_parts(node, sid, {*self.running_parts(node, sid), part})
+
+    def stop(self, node: str, sid: str, part: str) -> None:
+        """Stop a service or one of its parts. A group that is stuck keeps the part that is the last to stop."""
+        is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
+        if not (is_stuck and self.running_parts(node, sid)[:1] == [part]):
+            self._end(node, sid, part)
+            if part.startswith("unit:"):
+                self.empty_wrappers[node].discard(sid)
+
+    def move(self, node: str, sid: str) -> bool:
+        """Move a service away from the node. Returns whether it succeeded."""
+        if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
+            return False
+        self._set_running_parts(node, sid, ())
+        return True
+
+    def end_all(self, node: str) -> None:
+        """End the services of a node that loses its power, and forget their starts."""
+        for sid in self.running[node].copy():
+            self._set_running_parts(node, sid, ())
+        self.started[node].clear()
+        self.upgrades -= {upgrade for upgrade in self.upgrades if upgrade[0] == node}
+        self.started_parts[node].clear()
+        self.empty_wrappers[node].clear()
+        with suppress(TypeError, KeyError):  # the document may be invalid on purpose
+            resources = self.store[RESOURCES].value
+            self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
+
+    def is_hidden(self, node: str, sid: str) -> bool:
+        """Return whether probes fail to find the service on the node."""
+        # Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started.
+        return sid in self.hidden and sid in self.started[node]
+
+    def is_locked(self, sid: str) -> bool:
+        return self.find_lock(sid) is not None
+
+    def find_lock(self, sid: str) -> Busy | None:
+        with suppress(TypeError, KeyError):
+            if lock := self.store[RESOURCES].value[sid]["lock"]:
+                return Busy(lock, is_in_progress=sid not in self.abandoned)
+        return None
+
+    def _is_in_use(self, sid: str) -> bool:
+        return self.is_locked(sid) and sid not in self.abandoned
+
+    def _should_fail(self, node: str, sid: str, action: str, position: int) -> bool:
+        only = failure_digit(sid, 5)
+        self.failed_tries[sid, action] += 1
+        fails = self.failed_tries[sid, action] <= failure_digit(sid, position) and only in {0, _node_number(node)}
+        if not fails:
+            self.failed_tries[sid, action] = 0
+        return fails
+
+
+def _node_number(node: str) -> int:
+    """Return the number in a node's name, or -1."""
+    digits = node.lstrip("abcdefghijklmnopqrstuvwxyz-")
+    return int(digits) if digits.isdecimal() else -1
+
+
+MIB, GIB = 1 << 20, 1 << 30
+DEFAULT_CAPACITY, DEFAULT_USAGE = Capacity(4, 4 * GIB), Usage(2, 2 * GIB)
+"""Size and load of a service for which the scenario gives none."""
+
+
+@dataclass
+class LoadStats:
+    """Sizes and loads per service. A node's measured load is the sum over its running services."""
+
+    nodes: dict[str, Capacity] = field(default_factory=dict)
+    capacities: dict[str, Capacity] = field(default_factory=dict)
+    usages: dict[str, Usage] = field(default_factory=dict)
+
+    def set_stats(self, sid: str, command: str, values: Mapping[str, str]) -> None:
+        """``set-static-stats maxcpu N maxmem MIB`` or ``set-dynamic-stats cpu N mem MIB``."""
+        if command == "set-static-stats":
+            old = self.capacities.get(sid, DEFAULT_CAPACITY)
+            memory = int(values["maxmem"]) * MIB if "maxmem" in values else old.maxmem
+            self.capacities[sid] = Capacity(float(values.get("maxcpu", old.maxcpu)), memory)
+        else:
+            used = self.usages.get(sid, DEFAULT_USAGE)
+            memory = int(values["mem"]) * MIB if "mem" in values else used.mem
+            self.usages[sid] = Usage(float(values.get("cpu", used.cpu)), memory)
+
+    def static_stats(self, sids: Iterable[str]) -> StaticStats:
+        return StaticStats(self.nodes, {sid: self.capacities.get(sid, DEFAULT_CAPACITY) for sid in sids})
+
+    def dynamic_stats(self, sids: Iterable[str], running: Mapping[str, Iterable[str]]) -> DynamicStats:
+        measured = {
+            node: [self.usages.get(sid, DEFAULT_USAGE) for sid in sorted(here)] for node, here in running.items()
+        }
+        nodes = {
+            node: Usage(sum(usage.cpu for usage in uses), sum(usage.mem for usage in uses))
+            for node, uses in measured.items()
+        }
+        return DynamicStats(nodes, {sid: self.usages.get(sid, DEFAULT_USAGE) for sid in sids})

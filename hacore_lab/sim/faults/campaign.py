@@ -1,0 +1,208 @@
+"""Run many seeds of fault injection in several processes, and shrink a failure to a minimal set of faults."""
+
+from __future__ import annotations
+
+import gc
+import time
+import traceback
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Executor, as_completed
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from hacore.core.errors import ArgumentError, NotFoundError
+from hacore.core.protocol import properties
+from hacore.core.protocol.table import Table
+from hacore_lab.sim.faults import fault_injection as rates
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
+from hacore_lab.sim.faults.targeted_faults import MAX_SEEDS_SCANNED, TargetPoint, find_targets, make_targeted_run
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
+from hacore_lab.sim.trace_writer import write_traces
+
+MAX_RUNS = 200
+OPERATION_PROPERTIES = {
+    it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM, properties.DEPENDENTS_FOLLOW)
+}
+
+
+@dataclass(frozen=True)
+class Failure:
+    """How a run failed."""
+
+    kind: str
+    """``safety``, ``liveness``, ``operation`` or ``crash``."""
+    name: str
+    """The violated property, or the exception's type. Equal names mean the same failure."""
+    text: str
+    faults: tuple[Fault, ...]
+    """The faults injected before the failure."""
+    log: str
+
+
+def find_failure(run: FaultRun) -> Failure | None:
+    """Run a simulation, and return its failure, if any."""
+    try:
+        run.run()
+    except ViolationError as problem:
+        kind = "operation" if problem.name in OPERATION_PROPERTIES else "safety"
+        name, text = problem.name, str(problem)
+    except ConvergenceError as problem:
+        kind, name, text = "liveness", problem.name, str(problem)
+    except Exception as problem:
+        name = type(problem).__name__
+        kind, text = "crash", f"{name}: {problem}\n{traceback.format_exc()}"
+    else:
+        return None
+    return Failure(kind, name, text, tuple(run.injector.faults), run.sim.format_log(600))
+
+
+def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> tuple[Failure, int]:
+    """Return the failure with the fewest faults that has the same name, and the number of runs it took to find it.
+
+    ``make_run`` returns a run with only the named faults.
+
+    Each fault has its own random numbers (:mod:`hacore_lab.sim.faults.fault_injection`), so the remaining faults do not
+    change. Latencies may change; therefore each attempt is a complete run, which must fail in the same way.
+    """
+    part, runs = max(1, len(original.faults) // 2), 0
+    while original.faults and runs < MAX_RUNS:
+        at, smaller = 0, False
+        while at < len(original.faults) and runs < MAX_RUNS:
+            kept = [fault.name for fault in (*original.faults[:at], *original.faults[at + part :])]
+            runs += 1
+            less = find_failure(make_run(kept))
+            if less is not None and less.name == original.name:
+                original, smaller = less, True
+            else:
+                at += part
+        if part == 1 and not smaller:
+            break
+        part = max(1, part // 2)
+    return original, runs
+
+
+def describe_faults(failure: Failure) -> list[str]:
+    """Return one line per fault, with its time."""
+    return [f"{fault.at_s:9.2f} s  " + (fault.text or "(no effect)") for fault in failure.faults]
+
+
+@dataclass(frozen=True)
+class SeedResult:
+    """The result of one seed; ``kind`` is "" if nothing failed."""
+
+    seed: int
+    kind: str
+    text: str
+    log: str
+    """The last log lines before the failure."""
+    simulated_s: float
+    idle_s: float
+    """Idle time that was skipped."""
+    cpu_s: float
+
+
+@dataclass
+class Campaign:
+    """The options that all runs share. They are pickled for the processes, which therefore load tables themselves."""
+
+    nodes: int
+    services: int
+    minutes: float
+    load_profile: Callable[[], Mapping[str, Any]] = dict
+    """Returns further arguments of FaultRun, for another protocol than hacore's."""
+    load_tables: Callable[[], Mapping[str, Table]] | None = None
+    """Returns modified tables. A seed that fails with them is repeated with hacore's own."""
+    trace: Path | None = None
+    """Each seed writes its traces to a directory below this one."""
+    kinds: Sequence[str] = ()
+    """The kinds of faults to inject; by default each fault phase draws some."""
+    pair: bool = False
+    around: str = ""
+    targets: list[list[TargetPoint]] = field(default_factory=list)
+
+    def check_kinds(self) -> None:
+        """Raise ArgumentError if a kind of fault is unknown."""
+        known = {*self._make_run(0).injector.actions, ALL_KINDS}
+        if unknown := [kind for kind in self.kinds if kind not in known]:
+            raise ArgumentError(f"unknown kind of fault '{unknown[0]}' (known: {', '.join(sorted(known))})")
+
+    @property
+    def unit(self) -> str:
+        return "run" if self.around else "seed"
+
+    def aim_at(self, row: str) -> None:
+        """Target the faults at a row. Raises ArgumentError if it is unknown, NotFoundError if no seed reaches it."""
+        placement = assign_round_robin(self.services, self.nodes)
+        try:
+            self.around, self.targets = row, find_targets(row, placement, **self._load_options())
+        except LookupError as unknown:
+            raise ArgumentError(unknown.args[0]) from None
+        if not self.targets:
+            raise NotFoundError(f"{row} is not reached in any of the first {MAX_SEEDS_SCANNED} seeds")
+
+    def describe(self, seeds: range, tables_name: str) -> list[str]:
+        """Return lines with the size of the clusters, and the targets or the rates of faults."""
+        size, tables = f"{self.nodes} nodes, {self.services} services", f"with the tables of {tables_name}"
+        if self.around:
+            reached = _join(sorted({points[0].seed for points in self.targets}))
+            return [
+                f"around {self.around}: {size}, {tables}",
+                f"  reached in the seeds {reached}; each is repeated with different faults around it",
+            ]
+        return [
+            f"seeds {seeds[0]} to {seeds[-1]}: {size}, {self.minutes:g} min each, {tables}",
+            f"  faults for {rates.FAULT_PHASE_S:g} s, then up to {rates.MAX_IDLE_S:g} s without; each time with one of",
+            f"  a pause before a request: {_join(rates.PAUSE_RATES)}",
+            f"  a kill before a request:  {_join(rates.KILL_RATES)}",
+            f"  a slow call:              {_join(rates.SLOW_CALL_RATES)}",
+            f"  another fault every:      {_join(rates.MEAN_FAULT_INTERVALS_S)} s",
+            f"  kinds of faults: {', '.join(self.kinds)}"
+            if self.kinds
+            else f"  each kind of fault occurs with probability {rates.FAULT_KIND_PROBABILITY:g}",
+        ]
+
+    def run(self, seeds: range, pool: Executor) -> Iterator[SeedResult]:
+        """Yield the results in the order in which the runs finish."""
+        if len(seeds) == 1:
+            yield self._run_seed(seeds[0])
+            return
+        for task in as_completed([pool.submit(self._run_seed, seed) for seed in seeds]):
+            yield task.result()
+
+    def shrink(self, seed: int) -> list[str]:
+        """Reduce a seed that has failed to a minimal set of faults, and describe them."""
+        found = find_failure(self._make_run(seed))
+        assert found, "the seed determines the run"
+        minimal, runs = shrink(partial(self._make_run, seed), found)
+        size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
+        return [f"{self.unit} {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
+
+    def _load_options(self) -> dict[str, Any]:
+        return {"nodes": self.nodes, "pair": self.pair, **self.load_profile()}
+
+    def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
+        placement = assign_round_robin(self.services, self.nodes)
+        options = {"keep": keep, **self._load_options()}
+        if self.load_tables:
+            options["tables"] = self.load_tables()
+        if self.around:
+            return make_targeted_run(self.targets, seed, placement, **options)
+        return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, **options)
+
+    def _run_seed(self, seed: int) -> SeedResult:
+        gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time
+        begin_s, run = time.process_time(), self._make_run(seed)
+        with write_traces(run.sim, self.trace and self.trace / f"seed-{seed}"):
+            found = find_failure(run)
+        kind, text, log = (found.kind, found.text, found.log) if found else ("", "", "")
+        if found and self.load_tables:
+            own = find_failure(replace(self, load_tables=None)._make_run(seed))
+            outcome = f"violate {own.name} in" if own else "pass"
+            text += f"; hacore's own tables {outcome} the same run"
+        return SeedResult(seed, kind, text, log, run.sim.now, run.sim.skipped_s, time.process_time() - begin_s)
+
+
+def _join(numbers: Sequence[float]) -> str:
+    return ", ".join(f"{number:g}" for number in numbers)

@@ -1,0 +1,503 @@
+"""The faults and operator commands that can be injected into a simulated cluster, with random targets and durations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from random import Random
+
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
+from hacore.core.protocol.requests import STATE_DISK
+from hacore_lab.sim.cluster_state import list_parts, name_part
+from hacore_lab.sim.mirror import Mirror
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+
+DAEMON_KINDS = ("crm", "lrm", "mux")
+COIN_FLIP = 0.5
+MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
+EXTRA_SIDS = ("ct:8", "unit:9.timer")
+QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
+
+
+class FaultActions:
+    """Injects faults. Each action returns a description of the fault, or "" if it was not applicable."""
+
+    def __init__(self, sim: Simulator, rng: Random) -> None:
+        self.sim, self.rng, self.operator = sim, rng, Operator(sim)
+        self.writer_pause_s = 0.0
+        """The next CRM that is about to write is paused for this time; 0: none is."""
+        self._left_running: set[str] = set()
+        """Services that were removed from the configuration while running, and were not yet stopped manually."""
+        self.actions: dict[str, Callable[[], str]] = {
+            "pause": self._pause,
+            "pause_node": self._pause_node,
+            "pause_writer": self._pause_writer,
+            "kill": self._kill,
+            "cut": self._cut_off_node,
+            "lost_answers": self._lose_answers,
+            "cut_all": self._cut_off_all_nodes,
+            "partition": self._cut_off_peers,
+            "no_store": self._cut_off_store,
+            "outage": self._hang_store,
+            "quota": self._refuse_writes,
+            "refusal": self._refuse_calls,
+            "power": self._cut_power,
+            "shutdown": self._shut_down_node,
+            "update": self._restart_for_update,
+            "failing": self._fail_starts,
+            "stuck": self._block_stops,
+            "hanging": self._hang_service,
+            "crash": self._crash_service,
+            "migrate": lambda: self._move_service("migrate"),
+            "relocate": lambda: self._move_service("relocate"),
+            "stop": self._stop_service,
+            "request": self._request_state,
+            "maintenance": self._toggle_maintenance,
+            "disarm": self._disarm,
+            "policy": self._change_settings,
+            "configure": self._configure,
+            "shared_storage": lambda: self._require_reset(sim.services.on_shared_storage, "uses shared storage"),
+            "uncontained": lambda: self._require_reset(sim.services.uncontained, "survives a kill unnoticed"),
+        }
+        self.default_kinds = list(self.actions)
+        """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
+        self.actions["copy"] = self._start_copy
+        self.actions["lock"] = self._lock_service
+        self.actions["upgrade"] = self._upgrade_package
+        self.actions["hung"] = self._stop_answering
+        self.actions["node_check"] = self._fail_node_check
+        self.actions["replica_link"] = self._cut_replica_link
+        self.actions["replica_disk"] = self._fail_replica_disk
+        self.actions["replica_primary"] = self._lose_primary
+        self.actions["cluster_shutdown"] = self._shut_down_cluster
+        self.actions["dead"] = partial(self._disable_node, self._destroy_node)
+        self.actions["isolated"] = partial(self._disable_node, self._isolate_node)
+        self.actions["no_watchdog"] = partial(self._disable_node, self._remove_watchdog)
+        self.actions["no_lrm"] = partial(self._disable_node, self._break_lrm)
+        self.actions["hanging_disk"] = partial(self._disable_node, self._hang_disk)
+        self.actions["hanging_job"] = partial(self._disable_node, self._hang_jobs)
+        self.actions["unstoppable"] = self._block_stops_for_good
+        self._add_faults_of_moves()
+        self.has_lasting_faults = False
+        """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
+        self._disabled_nodes: set[str] = set()
+
+    def end_lasting_faults(self) -> None:
+        """Repair the hardware."""
+        for name in self._disabled_nodes:
+            node = self.sim.nodes[name]
+            node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
+            node.hanging.clear()
+        self._disabled_nodes.clear()
+        self.sim.services.stalling.clear()
+        for name in sorted({name for name, _ in self.sim.services.missing_images}):
+            self.sim.write(PREREQUISITES_REPORT.key(name), {})
+        self.sim.services.missing_images.clear()
+        self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
+
+    def _disable_node(self, inject: Callable[[str], str]) -> str:
+        """Inject a lasting fault, unless it would hit the last healthy node."""
+        name = self._pick_node()
+        if self._disabled_nodes | {name} == self.sim.nodes.keys():
+            return ""
+        self._disabled_nodes.add(name)
+        self.has_lasting_faults = True
+        return inject(name)
+
+    def _destroy_node(self, name: str) -> str:
+        self.sim.nodes[name].is_defective = True
+        self.sim.power_off(name, "power")
+        return f"{name} fails for good"
+
+    def _isolate_node(self, name: str) -> str:
+        self.sim.cut(name)
+        return f"{name} is cut off for good"
+
+    def _remove_watchdog(self, name: str) -> str:
+        """Let the next attempt to open the watchdog fail, as after a boot with a kernel that lacks its module."""
+        self.sim.nodes[name].has_watchdog = False
+        return f"the watchdog of {name} can no longer be opened"
+
+    def _break_lrm(self, name: str) -> str:
+        self.sim.nodes[name].can_start_lrm = False
+        return f"no new LRM starts on {name}"
+
+    def _hang_disk(self, name: str) -> str:
+        self.sim.nodes[name].hanging.add(STATE_DISK)
+        return f"the disk of {name} no longer answers"
+
+    def _hang_jobs(self, name: str) -> str:
+        sid = self._pick_sid()
+        self.sim.nodes[name].hanging.add(sid)
+        return f"each job for {sid} hangs on {name}, until that node is reset"
+
+    def _block_stops_for_good(self) -> str:
+        sid = self._pick_sid()
+        self.sim.services.stuck.add(sid)
+        self.has_lasting_faults, self.sim.ends_slow_shutdowns = True, False
+        return f"{sid} can no longer be stopped or moved"
+
+    def _shut_down_cluster(self) -> str:
+        self.has_lasting_faults = True
+        return self._give_command(self.rng.choice(["shutdown-cluster", "resume-cluster"]))
+
+    def _add_faults_of_moves(self) -> None:
+        self.actions["stalled_move"] = self._stall_move
+        self.actions["cancel_move"] = lambda: self._give_command(f"cancel-move {self._pick_sid()}")
+        self.actions["missing_image"] = lambda: self.remove_image(self._pick_node(), self._pick_sid())
+
+    def _stall_move(self) -> str:
+        sid = self._pick_sid()
+        self.sim.services.stalling.add(sid)
+        command = self._give_command(f"migrate {sid} {self._pick_node()}")
+        return f"{command}; its next live move makes no progress"
+
+    def remove_image(self, name: str, sid: str) -> str:
+        """Let the service's starts fail on a node, which reports that after a while."""
+        missing = self.sim.services.missing_images
+
+        def report() -> None:
+            sids = sorted(it for node, it in missing if node == name)
+            lacks = {it: Lack("no image", is_per_node=True, has_earlier_parts=it.startswith("group:")) for it in sids}
+            self.sim.write(PREREQUISITES_REPORT.key(name), dump(lacks))
+
+        missing.add((name, sid))
+        self.sim.schedule(self._draw_duration_s(), report)
+        self.has_lasting_faults = True
+        return f"{name} loses the image of {sid}"
+
+    def _lock_service(self) -> str:
+        sid, duration_s = self._pick_sid(), self._draw_duration_s()
+        self.sim.services.with_local_data.add(sid)
+        self.operator.change_service(sid, "lock")
+        self.sim.schedule(duration_s, lambda: self.operator.change_service(sid, "unlock"))
+        return f"{sid} has local data, and is locked for {duration_s:.2f} s"
+
+    def _upgrade_package(self) -> str:
+        """Let a package's scripts stop a service, and perhaps start it again, wherever it belongs by then."""
+        sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.sim.services
+        names = self.operator.find_nodes(sid)
+        if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
+            return ""
+        node, part = self.sim.nodes[names[0]], list_parts(sid)[-1]
+        boot, restarts = node.boot_number, self.rng.random() < COIN_FLIP
+
+        def finish() -> None:
+            if node.powered and node.boot_number == boot:
+                services.upgrades.remove((node.name, sid))
+                if restarts and sid in self.operator.resources:
+                    services.start(node.name, sid, part)
+                if sid in node.running:
+                    self.sim.checker.on_service_running(node, sid)
+
+        services.upgrades.add((node.name, sid))
+        services.stop(node.name, sid, part)
+        self.sim.schedule(duration_s, finish)
+        return f"the package of {sid} is upgraded on {node.name} for {duration_s:.2f} s"
+
+    def _pause_process(self, process: SimProcess | None) -> str:
+        if not process:
+            return ""
+        duration_s = self._draw_pause_s()
+        self.sim.pause(process, duration_s)
+        return f"{process} is paused for {duration_s:.2f} s"
+
+    def _kill_process(self, process: SimProcess | None) -> str:
+        if process:
+            self.sim.kill(process)
+        return f"{process} is killed" if process else ""
+
+    def _draw_pause_s(self) -> float:
+        return self.rng.choice([self.rng.uniform(0, 1), self.rng.uniform(0, 6), self.rng.uniform(0, 20)])
+
+    def _pick_node(self) -> str:
+        return self.rng.choice(list(self.sim.nodes))
+
+    def _pick_sid(self) -> str:
+        return self.rng.choice([*self.operator.resources, "vm:none"])
+
+    def _pick_process(self) -> SimProcess | None:
+        return self.sim.nodes[self._pick_node()].daemons.get(self.rng.choice(DAEMON_KINDS))
+
+    def _pause(self) -> str:
+        return self._pause_process(self._pick_process())
+
+    def _pause_node(self) -> str:
+        name, duration_s = self._pick_node(), self._draw_pause_s()
+        for process in list(self.sim.nodes[name].daemons.values()):
+            self.sim.pause(process, duration_s)
+        return f"all daemons of {name} are paused for {duration_s:.2f} s"
+
+    def _pause_writer(self) -> str:
+        self.writer_pause_s = self._draw_pause_s()
+        return f"the next CRM that is about to write or to fence is paused for {self.writer_pause_s:.2f} s"
+
+    def _kill(self) -> str:
+        return self._kill_process(self._pick_process())
+
+    def _draw_duration_s(self) -> float:
+        return self.rng.choice([1.0, 4.0, 15.0]) * self.rng.random()
+
+    def _cut_off_node(self) -> str:
+        name, duration_s = self._pick_node(), self._draw_duration_s()
+        self.sim.cut(name)
+        self.sim.schedule(duration_s, lambda: self.sim.heal(name))
+        return f"{name} is cut off for {duration_s:.2f} s"
+
+    def _lose_answers(self) -> str:
+        """Partition the node in one direction: its requests reach the store, but the answers are lost."""
+        name = self._pick_node()
+        return f"{name} receives no answers from the store for {self._set_fault('loses_answers', [name]):.2f} s"
+
+    def _cut_off_all_nodes(self) -> str:
+        duration_s = self._draw_duration_s()
+        for name in self.sim.nodes:
+            self.sim.cut(name)
+            self.sim.schedule(duration_s, partial(self.sim.heal, name))
+        return f"all nodes are cut off for {duration_s:.2f} s"
+
+    def _cut_off_peers(self) -> str:
+        """Break the link between two nodes, in one direction or in both. Their links to the store still work."""
+        name, duration_s = self._pick_node(), self.rng.uniform(1, 20)
+        others = [other for other in self.sim.nodes if other != name]
+        if not others:
+            return ""
+        peer = self.rng.choice(others)
+        links = self.rng.sample([(name, peer), (peer, name)], self.rng.randint(1, 2))
+        for source, target in links:
+            unreachable = self.sim.nodes[source].unreachable_peers
+            unreachable.add(target)
+            self.sim.schedule(duration_s, partial(unreachable.discard, target))
+        directions = " and ".join(f"from {source} to {target}" for source, target in links)
+        return f"messages {directions} are lost for {duration_s:.2f} s"
+
+    def _cut_off_store(self) -> str:
+        name = self._pick_node()
+        return f"{name} reaches its peers, but not the store, for {self._set_fault('store_fails', [name]):.2f} s"
+
+    def _hang_store(self) -> str:
+        """Let all calls time out. One node may need longer than the others to reach the store again."""
+        late, delay_s = self.sim.nodes[self._pick_node()], self._draw_duration_s()
+        duration_s = self._set_fault("store_fails", [name for name in self.sim.nodes if name != late.name])
+        late.store_fails = True
+        self.sim.schedule(duration_s + delay_s, partial(setattr, late, "store_fails", False))
+        return f"the store hangs for {duration_s:.2f} s, and {delay_s:.2f} s longer for {late.name}"
+
+    def _refuse_calls(self) -> str:
+        return f"the store refuses every call for {self._set_fault('store_refuses', self.sim.nodes):.2f} s"
+
+    def _refuse_writes(self) -> str:
+        return f"the store refuses every write for {self._set_fault('store_is_full', self.sim.nodes):.2f} s"
+
+    def _set_fault(self, flag: str, names: Iterable[str]) -> float:
+        """Set a flag of these nodes for a random duration, and return the duration."""
+        duration_s = self._draw_duration_s()
+        for name in names:
+            setattr(self.sim.nodes[name], flag, True)
+            self.sim.schedule(duration_s, partial(setattr, self.sim.nodes[name], flag, False))
+        return duration_s
+
+    def _cut_power(self) -> str:
+        return self._switch_off(self._pick_node(), self.rng.uniform(0.5, 20))
+
+    def _switch_off(self, name: str, off_s: float) -> str:
+        self.sim.power_off(name, "power")
+        self.sim.schedule(off_s * 0.9, partial(self._confirm_off, name))
+        self.sim.schedule(off_s, lambda: self.sim.boot(name))
+        return f"{name} loses its power for {off_s:.2f} s"
+
+    def _boot_clone(self) -> str:
+        name, duration_s = self._pick_node(), self.rng.uniform(1, 60)
+        self.sim.clones.boot_clone(self.sim.nodes[name], duration_s)
+        return f"a clone of {name} runs for {duration_s:.2f} s"
+
+    def _confirm_off(self, name: str) -> None:
+        if not self.sim.nodes[name].powered:
+            self.operator.confirm_off(name)
+
+    def _shut_down_node(self) -> str:
+        name, how = self._pick_node(), self.rng.choice(["shutdown", "reboot"])
+        self.sim.shut_down(name, how)
+        return f"{name}: {how}"
+
+    def _restart_for_update(self) -> str:
+        name, kind = self._pick_node(), self.rng.choice(["lrm", "lrm", "crm"])
+        self.sim.send_signal(self.sim.nodes[name], kind, "restart")
+        return f"a package update restarts {name}'s {kind}"
+
+    def _fail_starts(self) -> str:
+        return self._disturb_service((self.sim.services.failing, "cannot be started"))
+
+    def _block_stops(self) -> str:
+        services = self.sim.services
+        return self._disturb_service(
+            (services.stuck, "can neither be stopped nor moved"),
+            (services.hidden, "seems not to run, and cannot be stopped"),
+        )
+
+    def _hang_service(self) -> str:
+        return self._disturb_service((self.sim.services.hanging, "hangs when it is started, stopped or moved"))
+
+    def _disturb_service(self, *faults: tuple[set[str], str]) -> str:
+        """Inject one of these faults: the set of the affected services, and a description."""
+        sid, duration_s = self._pick_sid(), self.rng.uniform(1, 20)
+        affected, description = self.rng.choice(faults)
+        affected.add(sid)
+        self.sim.schedule(duration_s, lambda: affected.discard(sid))
+        return f"{sid} {description} for {duration_s:.2f} s"
+
+    def _require_reset(self, affected: set[str], description: str) -> str:
+        """Put a service into ``affected``, so that its node needs a reset instead of a kill."""
+        # A service does not change between its examination and its kill: the assumption "Pending writes".
+        lrms = [node.daemons["lrm"] for node in self.sim.nodes.values() if "lrm" in node.daemons]
+        if any(lrm.machine.state == "lost.kill_answered" for lrm in lrms):
+            return ""
+        return self._disturb_service((affected, description))
+
+    def _crash_service(self) -> str:
+        """Let a running service, or a part of a group, exit by itself."""
+        node = self.sim.nodes[self._pick_node()]
+        if not node.running:
+            return ""
+        sid = self.rng.choice(sorted(node.running))
+        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
+        self.sim.services.crash(node.name, sid, part)
+        victim = sid if part == sid else f"{part} of {sid}"
+        return f"{victim} crashes on {node.name}"
+
+    def _stop_answering(self) -> str:
+        """Let a running service, or a part of a group, hang until it is stopped. It gets a health check, too."""
+        node = self.sim.nodes[self._pick_node()]
+        if not (sids := sorted(node.running & self.operator.resources.keys())):
+            return ""
+        sid = self.rng.choice(sids)
+        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
+        resource = self.operator.resources[sid]
+        if part == sid:
+            resource.health = QUICK_CHECK
+        else:
+            resource.member_health = {**resource.member_health, part.partition(":")[2]: QUICK_CHECK}
+        self.operator.configure(sid, resource)
+        self.sim.services.hung.add((node.name, name_part(sid, part)))
+        return f"{name_part(sid, part)} stops answering on {node.name}"
+
+    def _start_copy(self) -> str:
+        """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
+        node, sid = self.sim.nodes[self._pick_node()], self._pick_sid()
+        if sid.startswith("vm:") or sid in node.running:
+            return ""
+        at_boot = self.rng.random() < COIN_FLIP
+        (node.autostart if at_boot else node.copies).add(sid)
+        how = "at its next boot" if at_boot else "by hand"
+        return f"a copy of {sid} is started on {node.name} {how}"
+
+    def _fail_node_check(self) -> str:
+        """Let all services need a check, and let it fail on some nodes."""
+        rule = NodeCheck([*self.operator.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
+        if "gateway" not in (rules := self.sim.store[RULES].value or {}):
+            self.sim.write(RULES, {**rules, "gateway": dump(rule)})
+        names = self.rng.sample(sorted(self.sim.nodes), self.rng.randint(1, len(self.sim.nodes)))
+        fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
+        outcomes, keys = self.sim.services.check_outcomes, [(name, "gateway") for name in names]
+        outcomes.update(dict.fromkeys(keys, fault))
+        self.sim.schedule(duration_s, lambda: outcomes.update(dict.fromkeys(keys, "passed")))
+        return f"a check on {', '.join(names)} has the fault '{fault}' for {duration_s:.2f} s"
+
+    def _provide_mirror(self) -> Mirror | None:
+        """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
+        mirrors = self.sim.replicas.mirrors
+        if not mirrors and len(self.operator.members) > 1:
+            first, second = self.rng.sample(sorted(self.operator.members), 2)
+            self.sim.replicas.add_mirror(MIRROR_NAME, first, second)
+            self.operator.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
+        return next(iter(mirrors.values()), None)
+
+    def _cut_replica_link(self) -> str:
+        if (mirror := self._provide_mirror()) is None:
+            return ""
+        mirror.is_cut, duration_s = True, self._draw_duration_s()
+        self.sim.schedule(duration_s, partial(setattr, mirror, "is_cut", False))
+        return f"the link of {mirror.name} is down for {duration_s:.2f} s"
+
+    def _fail_replica_disk(self) -> str:
+        """Let a disk fail until it is replaced. Only a mirror that is in sync can survive that."""
+        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+            return ""
+        replica, duration_s = self.rng.choice(list(mirror.replicas.values())), self._draw_duration_s()
+        replica.has_failed_disk, replica.is_up_to_date, replica.version = True, False, 0
+        self.sim.schedule(duration_s, partial(setattr, replica, "has_failed_disk", False))
+        return f"the disk of {mirror.name} on {replica.node.name} fails, and is replaced after {duration_s:.2f} s"
+
+    def _lose_primary(self) -> str:
+        """Take the link and the store from a primary, and then its power: it must not have written alone meanwhile."""
+        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+            return ""
+        if not (names := [name for name, replica in mirror.replicas.items() if mirror.is_primary(replica)]):
+            return ""
+        flag = self.rng.choice(["store_fails", "store_is_full", "loses_answers"])
+        mirror.is_cut, duration_s, off_s = True, self._set_fault(flag, names), self.rng.uniform(0.5, 20)
+
+        def switch_off() -> None:
+            self._switch_off(names[0], off_s)
+            mirror.is_cut = False
+
+        self.sim.schedule(duration_s, switch_off)
+        return f"{names[0]} has no link and the fault {flag} for {duration_s:.2f} s, then no power for {off_s:.2f} s"
+
+    def _give_command(self, text: str) -> str:
+        self.operator.give_command(text)
+        return f"an operator runs {text}"
+
+    def _move_service(self, verb: str) -> str:
+        return self._give_command(f"{verb} {self._pick_sid()} {self._pick_node()}")
+
+    def _stop_service(self) -> str:
+        return self._give_command(f"stop {self._pick_sid()} 5")
+
+    def _request_state(self) -> str:
+        sid, state = self._pick_sid(), self.rng.choice(["started", "started", "stopped", "disabled"])
+        self.operator.request(sid, state)
+        return f"an operator requests {sid} {state}"
+
+    def _toggle_maintenance(self) -> str:
+        return self._give_command(f"{self.rng.choice(['enable', 'disable'])}-node-maintenance {self._pick_node()}")
+
+    def _disarm(self) -> str:
+        return self._give_command(self.rng.choice(["disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha"]))
+
+    def _change_settings(self) -> str:
+        policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self.rng.random() < COIN_FLIP
+        settings = self.sim.store[SETTINGS].value or {}
+        self.sim.write(SETTINGS, {**settings, "shutdown_policy": policy, "rebalance_on_start": rebalance})
+        rebalancing = ", with rebalancing on start" if rebalance else ""
+        return f"an operator sets the shutdown policy {policy}{rebalancing}"
+
+    def _configure(self) -> str:
+        """Add a service, which may already be running, or move or remove a stopped one."""
+        sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
+        rare = self.rng.random() < COIN_FLIP
+        if node not in self.operator.members:
+            return ""
+        if sid not in self.operator.resources:
+            if (
+                not self.operator.find_nodes(sid)
+                and not self.operator.service_state(sid)
+                and sid not in self._left_running
+            ):
+                runs = rare and self.sim.nodes[node].powered
+                self.sim.nodes[node].running.update([sid] if runs else [])
+                self.operator.configure(sid, Resource(node, max_restart=restarts))
+                remark = ", where it is already running" if runs else ""
+                return f"an operator adds {sid} on {node}{remark}"
+        elif self.operator.service_state(sid) == "stopped" and not self.operator.find_nodes(sid):
+            self.operator.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
+            return f"an operator moves {sid} to {node} manually" if rare else f"an operator removes {sid}"
+        return ""
+
+    def _pick_extra_sid(self) -> str:
+        """Return a service that is added and removed during the run."""
+        return self.rng.choice(EXTRA_SIDS)

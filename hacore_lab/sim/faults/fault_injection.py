@@ -1,0 +1,447 @@
+"""Inject random faults, reproducible from a seed, and check that the cluster converges afterwards.
+
+A long run alternates between phases with faults and phases without. Each fault phase has its own kinds and rates of
+faults. After it the cluster is left as it is until the end of the idle phase. Then an operator repairs it.
+
+Each fault has its own random numbers, so leaving out one does not change the time, kind or duration of the others.
+Therefore a run can be repeated with some of its faults only (``keep``).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from math import inf
+from random import Random
+from typing import Any
+
+from hacore.core.documents.schema import SHUTDOWN_POLICIES, STATUS
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.requests import Request, RowFired, Transact
+from hacore_lab.sim.faults.operation_checker import OperationChecker
+from hacore_lab.sim.faults.workload import Workload
+from hacore_lab.sim.node_links import fencing_setting
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.pair_simulator import PairSimulator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.skip_idle import advance
+from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
+
+FAULT_KIND_PROBABILITY = 0.45
+"""The probability that a kind of fault occurs in a fault phase."""
+ALL_KINDS = "all"
+"""In place of a kind: each fault phase draws from all kinds, not only from the default ones."""
+ALL_KINDS_PROBABILITIES = (0.1, 0.25, FAULT_KIND_PROBABILITY)
+"""Each such phase draws one for its faults and commands. With many kinds, few nodes would be left to choose from."""
+PAIR_KINDS = ("pause_node", "kill", "cut", "lost_answers", "power", "shutdown", "update", "maintenance", "dead")
+"""The kinds from which the faults of a :class:`FaultPair` are drawn. Each hits one node."""
+PAIR_GAPS_S = (0.05, 1.0, 15.0)
+"""The longest time between these two faults; each pair draws one."""
+PAUSE_RATES = (0, 0, 0.0005, 0.002, 0.01)
+"""The probability of a pause before each request; each fault phase draws one."""
+KILL_RATES = (0, 0, 0, 0.0005)
+"""The probability that the process is killed before a request; each fault phase draws one."""
+MEAN_FAULT_INTERVALS_S = (0.7, 2.0, 5.0)
+"""The mean time between two faults; each fault phase draws one."""
+SLOW_CALL_RATES = (0, 0.02, 0.2)
+"""The probability that a call to the store is slow; each fault phase draws one."""
+FAULT_PHASE_S = 60.0
+"""The duration of a fault phase."""
+MAX_IDLE_S = 7200.0
+"""The maximum duration of the idle phase after it."""
+MAX_OFF_TIME_S = 20.0
+"""The maximum time after which a node that was shut down or fenced is powered on again."""
+TIMING = Timing(
+    idle_rounds=8,
+    master_idle_rounds=8,
+    failback_delay_s=0.1,
+    reboot_s=12.0,
+    isolation_s=6.0,
+    crash_window_s=FAULT_PHASE_S,
+)
+"""Short waits, most of which also end during faults. Idle time can be skipped only after the longest one."""
+SERVICES = {"ct:1": "n1", "ct:2": "n2", "ct:3": "n1", "group:4": "n3"}
+
+
+def assign_round_robin(services: int, nodes: int) -> dict[str, str]:
+    """Assign services to nodes in turn. Every second service can move while it runs; every fourth is a group."""
+    types = ("group", "vm", "ct", "vm")
+    return {f"{types[i % len(types)]}:{i}": f"n{i % nodes + 1}" for i in range(1, services + 1)}
+
+
+@dataclass(frozen=True)
+class Fault:
+    """An injected fault. Its ``name`` is the same in all runs of a seed."""
+
+    name: str
+    at_s: float
+    text: str
+
+
+@dataclass(slots=True)
+class ProcessFaultSchedule:
+    """The faults of one process in one fault phase.
+
+    ``name`` consists of the node, the kind of daemon, and a number. It is the same in all runs of a seed.
+    """
+
+    name: str
+    rng: Random
+    """Determines before which requests faults are injected."""
+    requests: int = 0
+    fault_at_request: float = 0.0
+    """The number of the request before which the next fault is injected."""
+
+
+@dataclass
+class FaultPair:
+    """Two faults in a row: the first when a rare row fires, the second when that row fires again, or soon after."""
+
+    name: str
+    rng: Random
+    row: str = ""
+    """Empty until the first fault."""
+
+
+class FaultRun:
+    """A simulated cluster with random faults. The same arguments give the same run, event by event.
+
+    ``fault_kinds``: the kinds of faults; by default each fault phase draws some. ``keep``: the names of the faults to
+    inject; None: all. ``make_injector``: creates the fault injector. ``options``: see :class:`Simulator`.
+    ``pair``: simulate two nodes that can take over the store.
+
+    In every second seed the nodes have fencing devices, which work, fail or hang. In every third seed only some
+    services are declared safe to kill; in the others, the cluster's setting declares all.
+    """
+
+    def __init__(
+        self,
+        seed: int,
+        services: Mapping[str, str] = SERVICES,
+        duration_s: float = 40.0,
+        *,
+        fault_kinds: Sequence[str] = (),
+        keep: Collection[str] | None = None,
+        make_injector: Callable[[Simulator, Sequence[str], Collection[str] | None], FaultInjector] | None = None,
+        pair: bool = False,
+        **options: Any,
+    ) -> None:
+        self.services, self.duration_s = services, duration_s
+        make_simulator = PairSimulator if pair else Simulator
+        self.sim = make_simulator(seed, **{"timing": TIMING, **options})
+        self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
+        self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
+        self.checks_operation = options.keys() <= {"nodes", "timing"}
+        """Whether the OperationChecker is used. Variants of the protocol need only be safe and converge."""
+
+    def run(self, *, converge: bool = True) -> Simulator:
+        """Run to the end. Raises ViolationError, or ConvergenceError if ``converge``."""
+        sim = self.sim
+        if self.checks_operation:
+            sim.observers.append(self.operation)
+        try:
+            sim.start_cluster(self.services)
+            if _declares_single_services(sim.seed):
+                self._declare_some_services()
+            sim.run(3.0)
+            end_s = sim.now + self.duration_s
+            while True:
+                phase_s = min(FAULT_PHASE_S, end_s - sim.now)
+                idle_s = self.injector.start_faults(phase_s)
+                sim.run(phase_s)
+                self.injector.stop_faults()
+                idle_s = min(idle_s, end_s - sim.now)
+                advance(sim, idle_s)
+                if converge:
+                    self._check_after_faults()
+                if sim.now >= end_s:
+                    return sim
+        except (ViolationError, ConvergenceError) as problem:
+            problem.add_note(sim.format_log())
+            raise
+
+    def _check_after_faults(self) -> None:
+        """Check the cluster as the faults have left it, and after an operator has repaired everything."""
+        if self.checks_operation:
+            if self.injector.has_lasting_faults:
+                advance(self.sim, MAX_OFF_TIME_S)  # a node that is about to return must count
+            self.operation.check_availability()
+        self.injector.check_convergence()
+        if self.checks_operation:
+            self.operation.check_truth()
+
+    def _declare_some_services(self) -> None:
+        """Declare about half of the services safe to kill. Examinations find nothing against the others."""
+        rng = Random(f"{self.sim.seed} declarations")
+        declared = rng.sample(sorted(self.services), len(self.services) // 2)
+        for sid in declared:
+            self.injector.operator.change_service(sid, "if-isolated", "kill")
+        self.sim.services.undetectable.update(self.services.keys() - declared)
+
+
+def _declares_single_services(seed: int) -> bool:
+    return seed % 3 == 0
+
+
+def _is_master_write(request: Transact) -> bool:
+    """Return whether only a master sends this: it writes the status or a node's lock."""
+    return any(key == STATUS or key.startswith(agent_lock_key("")) for key in request.writes)
+
+
+class FaultInjector(Workload):
+    """Injects random faults of randomly selected kinds, all determined by the simulator's seed."""
+
+    def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
+        super().__init__(sim, Random(f"{sim.seed}"))
+        self.fault_kinds, self.keep, self.faults = fault_kinds, keep, list[Fault]()
+        self.pause_rate = self.kill_rate = self.fault_interval_s = 0.0
+        self._phases = self._fault_count = 0
+        self._schedules: dict[int, ProcessFaultSchedule] = {}
+        """By the number of the process."""
+        self._process_starts: Counter[str] = Counter()
+        self.actions["pair"] = self._prepare_pair
+        self._pair: FaultPair | None = None
+        self._row_counts: Counter[str] = Counter()
+        self._victim = ""
+        """The node that a fault of a pair hits."""
+        sim.max_off_time_s = MAX_OFF_TIME_S
+
+    # ---------------------------------------------------------------------------------------------------- fault phase
+
+    def start_faults(self, duration_s: float) -> float:
+        """Start a fault phase. Returns the duration of the idle phase after it."""
+        self._phases += 1
+        sim = self.sim
+        rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
+        self.active_kinds = self._draw_kinds(rng)
+        self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
+        self.fault_interval_s, sim.slow_call_probability = (
+            rng.choice(MEAN_FAULT_INTERVALS_S),
+            rng.choice(SLOW_CALL_RATES),
+        )
+        fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
+        declaration = {} if _declares_single_services(sim.seed) else {"if_isolated": "kill"}
+        self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
+        self.phase_end_s = sim.now + duration_s
+        self._schedules.clear()
+        sim.before_request = self._before_request
+        for kind, action in self.features.items():
+            if kind in self.active_kinds:
+                name = f"{kind} {self._phases}"
+                self._inject(name, Random(f"{sim.seed} {name}"), action)
+        self._schedule_next()
+        if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
+            name = f"clone {self._phases}"
+            self._inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
+        return rng.uniform(0, MAX_IDLE_S)
+
+    def _draw_kinds(self, rng: Random) -> Sequence[str]:
+        if self.fault_kinds and ALL_KINDS not in self.fault_kinds:
+            return self.fault_kinds
+        chances = dict.fromkeys(self.default_kinds, FAULT_KIND_PROBABILITY)
+        if self.fault_kinds:
+            chances = dict.fromkeys(self.actions, rng.choice(ALL_KINDS_PROBABILITIES))
+            chances |= dict.fromkeys(self.features, FAULT_KIND_PROBABILITY)
+        return [kind for kind, chance in chances.items() if rng.random() < chance] or list(chances)
+
+    def stop_faults(self) -> None:
+        """Inject no further faults. Current faults last until their end."""
+        self.sim.before_request = lambda _, __: None
+        self.sim.slow_call_probability = self.writer_pause_s = 0.0
+        self._pair = None
+
+    def _schedule_next(self) -> None:
+        self._fault_count += 1
+        name = str(self._fault_count)
+        rng = Random(f"{self.sim.seed} {name}")
+
+        def act() -> None:
+            self._inject(name, rng, self.actions[rng.choice(self.active_kinds)])
+            self._schedule_next()
+
+        delay_s = rng.expovariate(1 / self.fault_interval_s)
+        if self.sim.now + delay_s < self.phase_end_s:
+            self.sim.schedule(delay_s, act)
+
+    def _inject(self, name: str, rng: Random, action: Callable[[], str]) -> None:
+        if self.keep is None or name in self.keep:
+            self.rng, at = rng, len(self.faults)
+            self.faults.append(Fault(name, self.sim.now, ""))
+            text = action()
+            self.faults[at] = replace(self.faults[at], text=text)
+            self.sim.log("fault", text or "(no effect)")
+
+    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
+        root = process.root
+        if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
+            self.sim.pause(root, self.writer_pause_s)
+            self.writer_pause_s = 0.0
+        if type(request) is RowFired and "pair" in self.active_kinds:
+            self._follow_row(request.row, root.node.name)
+            for decision in request.decisions:
+                self._follow_row(decision.row, root.node.name, decision.subject)
+        schedule = self._schedules.get(root.number)
+        if schedule is None:
+            schedule = self._schedules[root.number] = self._make_schedule(f"{root.node.name}/{root.kind}")
+        schedule.requests += 1
+        if schedule.requests >= schedule.fault_at_request:
+            name = f"{schedule.name} {schedule.requests}"
+            paused = schedule.rng.random() * (self.pause_rate + self.kill_rate) < self.pause_rate
+            schedule.fault_at_request = self._draw_fault_request(schedule)
+            action = self._pause_process if paused else self._kill_process
+            self._inject(name, Random(f"{self.sim.seed} {name}"), partial(action, root))
+
+    def _make_schedule(self, actor: str) -> ProcessFaultSchedule:
+        self._process_starts[actor] += 1
+        name = f"{actor} {self._process_starts[actor]}"
+        schedule = ProcessFaultSchedule(name, Random(f"{self.sim.seed} {name}"))
+        schedule.fault_at_request = self._draw_fault_request(schedule)
+        return schedule
+
+    def _draw_fault_request(self, schedule: ProcessFaultSchedule) -> float:
+        """Return the number of the request before which the next fault is injected."""
+        rate = self.pause_rate + self.kill_rate
+        return schedule.requests + 1 + int(schedule.rng.expovariate(rate)) if rate else inf
+
+    # ---------------------------------------------------------------------------------------------- pairs of faults
+
+    def _prepare_pair(self) -> str:
+        if self._pair:
+            return ""
+        self._pair = FaultPair(str(self._fault_count), self.rng)
+        return "two faults wait for a rare row"
+
+    def _follow_row(self, row: str, actor: str, subject: str = "") -> None:
+        """Count a row, and inject a fault of the pair if it is due, on a node that the row concerns."""
+        self._row_counts[row] += 1
+        if (pair := self._pair) is None:
+            return
+        is_due = row == pair.row if pair.row else pair.rng.random() < (1 + self._row_counts[row]) ** -3
+        if is_due:
+            record = self.operator.status.get("services", {}).get(subject, {})
+            nodes = self.sim.nodes.keys() & {actor, subject, record.get("node"), record.get("target")}
+            self._inject_paired(pair, row, sorted(nodes))
+
+    def _inject_paired(self, pair: FaultPair, row: str, nodes: Sequence[str]) -> None:
+        if pair is not self._pair:
+            return
+        if pair.row:
+            name, self._pair = f"{pair.name} second", None
+        else:
+            name, pair.row = f"{pair.name} first", row
+            gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
+            self.sim.schedule(gap_s, partial(self._inject_paired, pair, row, nodes))
+        self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
+        self._inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
+        self._victim = ""
+
+    def _pick_node(self) -> str:
+        return self._victim or super()._pick_node()
+
+    # -------------------------------------------------------------------------------------------------- convergence
+
+    def convergence_timeout_s(self) -> float:
+        """Return how long convergence may take: until all current faults have ended, then up to three failovers.
+
+        The pause after failed starts may last until then.
+        """
+        timing = self.sim.timing
+        current_faults_s = 30.0 + timing.watchdog_s + timing.reset_s + self.sim.boot_s
+        failovers_s = 3 * timing.failover_with_master_s + 4 * timing.monitor_s
+        return current_faults_s + timing.max_start_pause_s + failovers_s
+
+    def check_convergence(self) -> None:
+        """End all faults, and let an operator repair what only an operator can. Raises ConvergenceError."""
+        sim = self.sim
+        self.stop_faults()
+        self.end_lasting_faults()
+        sim.services.failing.clear()
+        sim.services.stuck.clear()
+        sim.services.hidden.clear()
+        sim.services.hanging.clear()
+        sim.log("", "---- no more faults ----")
+        for node in sim.nodes.values():
+            sim.heal(node.name)
+            node.loses_answers = node.store_refuses = node.store_is_full = node.store_fails = False
+            node.unreachable_peers.clear()
+            node.autostart.clear()
+            for process in list(node.daemons.values()):
+                sim.resume(process)
+        self.reset_settings()
+        for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
+            self._await_convergence()
+            advance(sim, 2 * sim.timing.failover_with_master_s)
+            if not self._find_problem():
+                self._check_move()
+                return
+        raise ConvergenceError(f"{self._find_problem()}, although the cluster had converged (seed {sim.seed})")
+
+    def _check_move(self) -> None:
+        """Check that a service moves on an operator's command."""
+        operator, sim = self.operator, self.sim
+        sids = sorted(operator.resources)
+        if not sids:
+            return
+        sid = sids[sim.seed % len(sids)]
+        [source] = operator.find_nodes(sid)
+        mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
+        nodes = list(mirror.replicas if mirror else sim.nodes)
+        target = nodes[nodes.index(source) - 1]
+        operator.give_command(f"migrate {sid} {target}")
+        if not sim.run(
+            self.convergence_timeout_s(), lambda: operator.is_running(sid) and operator.find_nodes(sid) == [target]
+        ):
+            state = operator.service_state(sid)
+            raise ConvergenceError(
+                f"{sid} should have moved to {target}: it is {state}, on {operator.find_nodes(sid)} (seed {sim.seed})"
+            )
+
+    def _await_convergence(self) -> None:
+        for second in range(int(self.convergence_timeout_s())):
+            if second % 5 == 0:
+                self._repair()
+            self.sim.run(1.0)
+            if not self._find_problem():
+                return
+        raise ConvergenceError(
+            f"{self._find_problem()} after {self.convergence_timeout_s():.0f} s without faults (seed {self.sim.seed})"
+        )
+
+    def _repair(self) -> None:
+        """Power on nodes, arm, end maintenance, and request all services started, after disabling those in error."""
+        operator = self.operator
+        for name, node in self.sim.nodes.items():
+            if not node.powered:
+                self.sim.boot(name)
+        if operator.status.get("disarm"):
+            operator.give_command("arm-ha")
+        if operator.status.get("shutdown"):
+            operator.give_command("resume-cluster")
+        for name in operator.status.get("maintenance", []):
+            operator.give_command(f"disable-node-maintenance {name}")
+        for sid, resource in operator.resources.items():
+            state = operator.service_state(sid)
+            wanted = "started" if state != "error" else "stopped" if resource.state == "disabled" else "disabled"
+            is_disabling = resource.state == "disabled" and state != "stopped" and wanted == "started"
+            if resource.state != wanted and not is_disabling:
+                operator.request(sid, wanted)
+
+    def _find_problem(self) -> str:
+        operator = self.operator
+        for sid, resource in operator.resources.items():
+            if resource.state == "started" and not operator.is_running(sid):
+                state = operator.service_state(sid) or "unknown"
+                return f"{sid} is {state} and runs on {operator.find_nodes(sid)}"
+            if copies := [name for name, node in self.sim.nodes.items() if sid in node.copies]:
+                return f"{sid} has a second copy on {copies}"
+            if resource.state != "started":
+                return f"{sid} has the requested state {resource.state}"
+        if outdated := self.sim.list_outdated_timings():
+            return f"{outdated} use an old timing"
+        states = operator.status.get("nodes", {})
+        unexpected = {name: state for name, state in states.items() if state != "online"}
+        problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
+        return f"node states {unexpected}" if unexpected or not states else problem

@@ -1,0 +1,613 @@
+"""Check that a simulated cluster serves its operators: the properties Truth, Availability, Calm and DependentsFollow.
+
+Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
+the simulated machines with ``status``, ``why waiting`` and the metrics.
+Calm is checked for each decision of a master, against the documents that this master has read, and for each
+operation of a worker on a group with optional or stopped members, against its job.
+DependentsFollow is checked with Availability, against the starts that workers have really made.
+
+Rules and memory are interpreted here once more, because the code of placement must not judge itself.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import product
+from typing import Any, TypeVar
+
+from hacore.admin.explain.cluster_view import ClusterView, list_state_samples
+from hacore.admin.explain.conditions import OFFLINE_STATES, Condition, Subject, WarningCode, find_conditions
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.wording import describe_entry
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, describe_defects, read_current
+from hacore.core.documents.rules import (
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    rules_of,
+)
+from hacore.core.documents.schema import (
+    NOT_RUNNING_STATES,
+    STATUS,
+    ServiceRecord,
+    Status,
+    admitted_of,
+    commands_of,
+    lrm_of,
+    parse_memory,
+    resources_of,
+    settings_of,
+    started_version,
+    static_stats_of,
+    status_of,
+)
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.node_checks import read_checks
+from hacore.core.protocol import properties
+from hacore.core.protocol.requests import (
+    WHOLE,
+    Committed,
+    Job,
+    Probe,
+    Request,
+    RestartMembers,
+    RowDecision,
+    RowFired,
+    Snapshot,
+    Start,
+    Stop,
+)
+from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore.node.history.observer import MasterTransaction
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.skip_idle import advance, state_fingerprint
+
+NEEDS_OPERATOR = frozenset(
+    {
+        WarningCode.DISARMED,
+        WarningCode.SHUT_DOWN,
+        WarningCode.NODE_FENCING,
+        WarningCode.NODE_HANGING,
+        WarningCode.NODE_SHUTTING_DOWN,
+        WarningCode.SERVICE_FROZEN,
+        WarningCode.WAITS_FOR_NODE,
+        WarningCode.MAY_RUN_ELSEWHERE,
+        WarningCode.SERVICE_ERROR,
+        WarningCode.STOP_FAILED,
+        WarningCode.SERVICE_PROBLEM,
+    }
+)
+"""The only conditions that may keep a service down which could run. Each must name the command that ends it."""
+MAX_REMEDIES = 8
+"""How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
+MAX_LAG_S = 10
+"""How long a statement may lag behind a cluster that never becomes idle, because it repeats a stop."""
+DISTURBED_STATES = frozenset({"request_stop", "relocate", "migrate"})
+
+R = TypeVar("R", bound=Rule)
+
+
+class WrittenRules:
+    """What the enabled rules mean for a service. All of them must be feasible."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._rules = {id_: rule for id_, rule in rules_of(snapshot).items() if not rule.disable}
+
+    def select(self, kind: type[R], sids: set[str]) -> dict[str, R]:
+        """Return the rules of this type about any of the services."""
+        return {id_: it for id_, it in self._rules.items() if isinstance(it, kind) and sids.intersection(it.resources)}
+
+    def _find_related(self, sids: set[str], affinity: str) -> set[str]:
+        rules = [rule for rule in self.select(ResourceAffinity, sids).values() if rule.strict]
+        return {sid for rule in rules if rule.affinity == affinity for sid in rule.resources} - sids
+
+    def find_companions(self, sid: str) -> set[str]:
+        """Return the service, and those that must be on its node."""
+        companions = {sid}
+        while further := self._find_related(companions, "positive"):
+            companions |= further
+        return companions
+
+    def find_rivals(self, sid: str) -> set[str]:
+        """Return the services that must not be on the node of this one."""
+        return set().union(*map(self.find_companions, self._find_related(self.find_companions(sid), "negative")))
+
+    def list_prerequisites(self, sid: str) -> list[str]:
+        return [earlier for rule in self.select(StartOrder, {sid}).values() if rule.strict for earlier in rule.after]
+
+    def list_dependencies(self) -> list[tuple[str, str]]:
+        """Return each dependent with each service that it requires."""
+        rules = [rule for rule in self._rules.values() if isinstance(rule, StartOrder) and rule.restart]
+        return [pair for rule in rules for pair in product(rule.resources, rule.after)]
+
+    def find_separating(self, sid: str, source: str, *placements: Status) -> Iterator[str]:
+        """Yield the rules that keep the service apart if possible from one that is on the source in a placement."""
+        companions = self.find_companions(sid)
+        present = {it for status in placements for it, record in status.services.items() if record.node == source}
+        for id_, rule in self.select(ResourceAffinity, companions).items():
+            others = {*rule.resources} - companions
+            if not rule.strict and any(present & self.find_companions(other) for other in others):
+                yield id_
+
+    def allows(self, sid: str, node: str) -> bool:
+        return not any(self.find_broken(sid, node))
+
+    def find_broken(self, sid: str, node: str, *placements: Status) -> Iterator[str]:
+        """Yield the rules that forbid the node, always or in one of these placements of the other services."""
+        companions = self.find_companions(sid)
+        for id_, affinity in self.select(NodeAffinity, companions).items():
+            if affinity.strict and node not in affinity.nodes:
+                yield id_
+        for id_, avoidance in self.select(NodeAvoidance, companions).items():
+            if avoidance.strict and node in avoidance.nodes:
+                yield id_
+        places = {(other, it.target or it.node) for status in placements for other, it in status.services.items()}
+        sources = {(other, it.node) for status in placements for other, it in status.services.items()}
+        is_broken = {
+            "positive": any(other in companions - {sid} and place != node for other, place in places),
+            "negative": any((rival, node) in places | sources for rival in self.find_rivals(sid)),
+        }
+        rules = self.select(ResourceAffinity, companions)
+        yield from (id_ for id_, rule in rules.items() if rule.strict and is_broken[rule.affinity])
+
+    def find_preferring(self, sid: str, source: str, target: str) -> Iterator[str]:
+        """Yield the rules by which the target is better than the source."""
+        companions = self.find_companions(sid)
+        for id_, affinity in self.select(NodeAffinity, companions).items():
+            if affinity.nodes.get(target, -1) > affinity.nodes.get(source, -1):
+                yield id_
+        for id_, avoidance in self.select(NodeAvoidance, companions).items():
+            if source in avoidance.nodes and target not in avoidance.nodes:
+                yield id_
+
+
+class DependencyWatch:
+    """Follows the real starts and ends of services, to show when a dependent may stop, and when it must."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self._sim, self._operator = sim, Operator(sim)
+        self._started_s: dict[str, float] = {}
+        self._interrupted_s: dict[str, float] = {}
+        """By service: when it was last started, repaired, seen down, or about to be stopped."""
+        self._stopped_s: dict[str, float] = {}
+        """By dependent: when a master last stopped it."""
+        self._bound_s: dict[tuple[str, str], float] = {}
+        """By dependent and required service: since when both have been recorded as running under the rule."""
+
+    def record_start(self, request: Start | RestartMembers) -> None:
+        self._interrupted_s[request.sid] = self._sim.now
+        if isinstance(request, Start):
+            self._started_s[request.sid] = self._sim.now
+            self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair[0] != request.sid}
+
+    def excuse_starts(self, node: Node) -> None:
+        """Forget the starts on a node that has a new LRM, because the old one may not have published them."""
+        restarted = {pair for pair in self._bound_s if pair[1] in node.running and self._has_restarted(pair)}
+        self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair not in restarted}
+
+    def _has_restarted(self, pair: tuple[str, str]) -> bool:
+        return pair in self._bound_s and self._started_s.get(pair[1], 0.0) > self._bound_s[pair]
+
+    def record_decision(self, before: Snapshot) -> None:
+        """Follow the documents on which a master has decided."""
+        pairs, bound_s, self._bound_s = WrittenRules(before).list_dependencies(), self._bound_s, {}
+        records, resources = (status_of(before).services, resources_of(before)) if pairs else ({}, {})
+        for pair in filter((records.keys() & resources).issuperset, pairs):
+            sid, required = pair
+            record = records[required]
+            is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
+            if (
+                is_restart_due
+                or resources[required].is_partly_stopped
+                or record.state in {"request_stop", "relocate"}
+                or not self._operator.find_nodes(required)
+            ):
+                self._interrupted_s[required] = self._sim.now
+            if pair in bound_s or (record.running and records[sid].running and self._operator.is_running(*pair)):
+                self._bound_s[pair] = bound_s.get(pair, self._sim.now)
+
+    def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
+        """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
+        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self._sim.now
+        return [
+            f"it stops and restarts with {required}"
+            for dependent, required in WrittenRules(before).list_dependencies()
+            if dependent == sid and self._interrupted_s.get(required, 0.0) > since_s
+        ]
+
+    def find_survivors(self, view: ClusterView) -> Iterator[str]:
+        """Yield the dependents that a working master leaves running, although it can see that they must stop."""
+        for sid, required in filter({*view.services}.issuperset, WrittenRules(view.snapshot).list_dependencies()):
+            if not (view.has_master and view.services[sid].running):
+                continue
+            if view.services[required].state in NOT_RUNNING_STATES:
+                yield f"{sid} runs without {required}"
+            elif view.services[required].running and self._has_restarted((sid, required)):
+                yield f"{sid} has not restarted with {required}"
+
+
+class OperationChecker:
+    """Raises ViolationError if one of the properties is violated. ``limit_s`` is the time that they allow."""
+
+    def __init__(self, sim: Simulator, limit_s: float) -> None:
+        self.sim, self.limit_s, self.operator = sim, limit_s, Operator(sim)
+        self._rows: dict[Node, Sequence[RowDecision]] = {}
+        """The rows of the last decision of each node's CRM."""
+        self._forbidden: dict[tuple[Node, str], dict[tuple[str, str, str, str], int]] = {}
+        """By node and group: the driver's calls that must not follow the last probe, with their counts until then."""
+        self._dependencies = DependencyWatch(sim)
+
+    def read_view(self) -> ClusterView:
+        """Return what a command would show on a machine that reaches the store."""
+        node = self.sim.nodes.get(self.operator.find_master())
+        crm = node.daemons.get("crm") if node else None
+        has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
+        return ClusterView(self.sim.store.read(("",)), self.sim.now, has_master=has_master)
+
+    # ------------------------------------------------------------------------------------------------------- truth
+
+    def check_truth(self) -> None:
+        """Check that services and nodes are as shown, and that no service is down without a warning."""
+        self._check_soon(properties.TRUTH, self._find_untruths)
+
+    def _check_soon(
+        self, checked: properties.PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
+    ) -> None:
+        for _ in range(MAX_LAG_S):
+            if not (violation := next(find_violations(self.read_view()), "")):
+                return
+            self.sim.run(1.0)
+        self.sim.checker.fail(checked, violation)
+
+    def _find_untruths(self, view: ClusterView) -> Iterator[str]:
+        if view.needs_master and not view.has_master:
+            return  # all states are shown as the last known ones
+        for name, node in self.sim.nodes.items():
+            if view.is_online(name) and not self._is_connected(node):
+                yield f"{name} is shown as {view.nodes[name].state}, but is off or cut off"
+            if view.get_node_state(name) in OFFLINE_STATES and self._is_healthy(node):
+                yield f"{name} is shown as {view.nodes[name].state}, but works"
+        for sid, service in view.services.items():
+            nodes = self.operator.find_nodes(sid)
+            if service.running and service.node not in nodes:
+                yield f"{sid} is shown as running on {service.node}, but runs on {nodes}"
+            if service.state in NOT_RUNNING_STATES and nodes:
+                yield f"{sid} is shown as {service.state}, but runs on {nodes}"
+            if service.requested == "started" and not nodes and not _list_warnings(view, sid):
+                yield f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
+            if service.running and service.members:
+                yield from self._find_untrue_members(view, sid)
+            answer = explain_waiting(view, ClusterHistory(), sid, None).short
+            if not self._is_true_answer(sid, answer):
+                yield f"`why waiting` answers '{answer}', but {sid} runs on {nodes}"
+        for metric, labels, value in list_state_samples(view.nodes, view.services):
+            if not self._is_true_sample(view, metric, labels, value):
+                yield f"the metric {metric}{labels} is {value:g}"
+
+    def _find_untrue_members(self, view: ClusterView, sid: str) -> Iterator[str]:
+        service = view.services[sid]
+        running = self.sim.services.running_parts(service.node, sid)
+        for member in service.members:
+            if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
+                yield f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}"
+            if member.id not in running and member.requested == "started" and not _list_warnings(view, sid):
+                yield f"{member.id} of {sid} is down without a warning"
+
+    def _is_true_answer(self, sid: str, answer: str) -> bool:
+        """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
+        nodes, resource = self.operator.find_nodes(sid), self.operator.resources.get(sid)
+        if "waits for nothing" not in answer or resource is None or resource.state == "ignored":
+            return True
+        return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
+
+    def _is_true_sample(self, view: ClusterView, metric: str, labels: Sequence[str], value: float) -> bool:
+        match metric, *labels:
+            case "hacore_node_state", node, ("online" | "maintenance"):
+                return self._is_connected(self.sim.nodes[node])
+            case "hacore_node_check_passing", node, check:
+                # No document shows that an LRM is missing until a service waits for it.
+                is_unnoticed = not (self.sim.nodes[node].can_start_lrm or describe_defects(view.snapshot, node))
+                return not value or self._passes(node, check) or is_unnoticed
+            case "hacore_service_state", sid, node, "started":
+                return self.operator.find_nodes(sid) in ([], [node])
+            case "hacore_service_running", sid:
+                return not value or bool(self.operator.find_nodes(sid))
+            case "hacore_service_health", sid, "healthy":
+                return bool(self.operator.find_nodes(sid))
+        return True
+
+    def _is_connected(self, node: Node) -> bool:
+        return node.powered and self.sim.can_reach_store(node)
+
+    def _is_healthy(self, node: Node) -> bool:
+        return self._is_connected(node) and node.can_work and not node.shutdown_kind
+
+    def _passes(self, node: str, check: str) -> bool:
+        return self.sim.services.check_outcomes.get((node, check), "passed") == "passed"
+
+    # ------------------------------------------------------------------------------------------------ availability
+
+    def check_availability(self) -> None:
+        """Check that each service runs if it could, at the latest after the commands that its warnings name."""
+        for remedies_left in range(MAX_REMEDIES, -1, -1):
+            self._await_reaction()
+            self.check_truth()
+            self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
+            view = self.read_view()
+            if not (down := [sid for sid in view.services if self._is_needlessly_down(view, sid)]):
+                self._check_members()
+                return
+            conditions = [it for it in _list_warnings(view, down[0]) if it.code in NEEDS_OPERATOR]
+            if not remedies_left or not any(self._follow_warning(condition) for condition in conditions):
+                break
+        service, codes = view.services[down[0]], ", ".join(it.code for it in _list_warnings(view, down[0]))
+        text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
+        self.sim.checker.fail(properties.AVAILABILITY, text)
+
+    def _check_members(self) -> None:
+        """Check that the members of each running group are as requested, except those that a fault holds."""
+        end_s = self.sim.now + self.limit_s
+        while problem := next(self._find_wrong_members(self.read_view()), ""):
+            if self.sim.now > end_s:
+                self.sim.checker.fail(properties.AVAILABILITY, problem)
+                return
+            self.sim.run(self.sim.timing.monitor_s)
+
+    def _find_wrong_members(self, view: ClusterView) -> Iterator[str]:
+        services = self.sim.services
+        for sid, service in view.services.items():
+            if not (service.running and service.members and self._is_healthy(self.sim.nodes[service.node])):
+                continue
+            if sid in services.stuck or (service.node, sid) in services.missing_images:
+                continue
+            group, running = view.resources[sid], services.running_parts(service.node, sid)
+            wanted = _list_wanted_parts(group.optional_members, group.stopped_members)
+            missing = [part for part in wanted if part not in running and (sid, part) not in services.failing_parts]
+            if missing or not {*running} <= {*wanted}:
+                yield f"{sid} should run {wanted}, but runs {running}"
+
+    def _await_reaction(self) -> None:
+        """Run for ``limit_s``, or until nothing changes, the status is true, and hacore has no service to start."""
+        end_s = self.sim.now + self.limit_s
+        while self.sim.now < end_s:
+            before = state_fingerprint(self.sim)
+            self.sim.run(self.sim.timing.monitor_s)
+            if state_fingerprint(self.sim) != before or any(self._find_untruths(view := self.read_view())):
+                continue
+            is_halted = view.has_master and (view.manager.disarm or view.manager.shutdown)
+            if is_halted or not any(self._is_needlessly_down(view, sid) for sid in view.services):
+                return
+            advance(self.sim, end_s - self.sim.now)
+
+    def _is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
+        if view.services[sid].requested != "started" or self.operator.find_nodes(sid):
+            return False
+        for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
+            resource = view.resources.get(earlier)
+            if not self.operator.is_running(earlier) or (resource and resource.is_partly_stopped):
+                return False
+        return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
+
+    def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
+        """Whether the service and its companions could run on the node, if no other service makes way."""
+        rules, name = WrittenRules(view.snapshot), node.name
+        companions = rules.find_companions(sid)
+        replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
+        has_data = self._can_bring_data(view, sid, name) and all(self._has_replica(view, name, it) for it in replicas)
+        is_allowed = rules.allows(sid, name) and name not in view.manager.maintenance
+        passes_checks = all(self._passes(name, check) for check in rules.select(NodeCheck, companions))
+        occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
+        wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
+        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
+        has_images = self.sim.services.missing_images.isdisjoint(product([name], wanted))
+        return self._is_healthy(node) and has_data and has_images and is_allowed and passes_checks and has_place
+
+    def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
+        """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
+        services, home = self.sim.services, self.sim.nodes[view.services[sid].node]
+        is_held = sid in services.with_local_data & services.stuck and self._is_healthy(home)
+        return node == home.name or not is_held
+
+    def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
+        """Whether the node's replica is recorded as current, and has not been lost with its disk since."""
+        is_recorded = node in (read_current(view.snapshot, name) or ())
+        mirror = self.sim.replicas.mirrors.get(name)
+        return is_recorded and (mirror is None or mirror.replicas[node].is_up_to_date)
+
+    def _follow_warning(self, condition: Condition) -> bool:
+        """Do as the warning advises, and return whether it names a command that changes something."""
+        commands = re.findall(r"`hacore ([^`]*)`", condition.describe())
+        return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
+
+    def _run_command(self, *words: str) -> bool:
+        sim, operator = self.sim, self.operator
+        match words:
+            case ("arm",):
+                operator.give_command("arm-ha")
+            case "shutdown", "--cancel":
+                operator.give_command("resume-cluster")
+            case "fencing", "off", node:
+                operator.give_command(f"fence {node}")
+            case "fencing", "confirm", node:
+                sim.power_off(node, "an operator makes sure that it is off")
+                advance(sim, self.limit_s)
+                operator.confirm_off(node)
+            case "set", sid, "--state", state:
+                sim.services.stuck.discard(sid)  # the warning asks to fix the cause first
+                operator.request(sid, state)
+                advance(sim, sim.timing.failover_with_master_s)
+                operator.request(sid, "started")
+            case "remove", sid, "--leave-running":
+                self._add_elsewhere(sid)
+            case _:
+                return False
+        return True
+
+    def _add_elsewhere(self, sid: str) -> None:
+        """Switch the service's node off, remove the service, and add it on a node that could run it."""
+        resource, view = self.operator.resources[sid], self.read_view()
+        self.sim.power_off(resource.node, "an operator makes sure that it is off")
+        self.operator.configure(sid, None)
+        advance(self.sim, self.limit_s)
+        candidates = (name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
+        resource.node = next(candidates, resource.node)  # the node that was switched off may have been the only one
+        self.operator.configure(sid, resource)
+
+    # -------------------------------------------------------------------------------------------------------- calm
+
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
+        """Follow the decisions of masters, and the operations of workers."""
+        if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
+            self._follow_worker(process, request)
+        if type(request) is Start or (type(request) is RestartMembers and request.member):
+            self._dependencies.record_start(request)
+        elif type(request) is RowFired and request.decisions:
+            self._rows[process.node] = request.decisions
+        elif type(answer) is Committed and STATUS in (writes := getattr(request, "writes", {})):
+            rows = self._rows.pop(process.node, ())
+            self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
+
+    def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
+        """Check that no stopped member is started, and that no optional or stopped one disturbs the others."""
+        key, calls = (worker.node, request.sid), self.sim.services.driver_calls
+        if isinstance(request, Probe):
+            self._forbidden[key] = {call: calls[call] for call in self._list_forbidden_calls(worker)}
+        for call, count in self._forbidden.get(key, {}).items():
+            if calls[call] != count:
+                verb, node, sid, part = call
+                self.sim.checker.fail(properties.CALM, f"{node} has no reason to {verb} {part} of {sid}")
+
+    def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
+        job: Job = worker.machine.job
+        services, node, sid, optional = self.sim.services, worker.node.name, job.sid, job.optional_members
+        allowed = _list_wanted_parts(optional, job.stopped_members)
+        yield from (("start", node, sid, part) for part in GROUP_PARTS if part not in allowed)
+        if job.state != "watch" or job.restart or sid in services.hidden:
+            return
+        wanted = _list_wanted_parts(optional, [*job.stopped_members, *job.member_restarts])
+        passing = [part for part in (*wanted, WHOLE) if not worker.root.health.find_failed_check(sid, part)]
+        working = [part for part in services.running_parts(node, sid) if part in passing]
+        required = {part for part in wanted if part.partition(":")[2] not in optional}
+        if WHOLE in passing and required and required.issubset(working):
+            yield from (("stop", node, sid, part) for part in working)
+
+    def _check_decision(self, decision: MasterTransaction) -> None:
+        """Check that each running service that is stopped or moved has a reason, and that the history names it."""
+        old, new = (decision.seen[STATUS].value or {}).get("services", {}), decision.status.get("services", {})
+        self._dependencies.record_decision(decision.seen)
+        for sid, record in old.items():
+            if not (record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES):
+                continue
+            change = f"{sid} ran on {record['node']}, and is in state {new[sid]['state']}"
+            status = status_of(with_documents(decision.seen, {STATUS: decision.status}))
+            reasons = list(_find_reasons(decision.seen, status, sid))
+            if new[sid]["state"] == "request_stop":
+                reasons += self._dependencies.explain_stop(decision.seen, sid)
+            if not reasons:
+                self.sim.checker.fail(properties.CALM, f"{change} without a reason")
+            entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
+            history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
+            if not any(reason in history for reason in reasons):
+                self.sim.checker.fail(
+                    properties.CALM, f"{change} for one of {reasons}, but the history has '{history}'"
+                )
+
+    def on_daemon_started(self, process: SimProcess) -> None:
+        if process.kind == "lrm":
+            self._dependencies.excuse_starts(process.node)
+
+    def on_node_off(self, node: Node, reason: str) -> None:
+        """Ignore the event."""
+
+
+def _list_wanted_parts(optional: Collection[str], stopped: Collection[str]) -> list[str]:
+    """Return the parts of a group that should run with these settings."""
+    wanted = []
+    for part in GROUP_PARTS:
+        name = part.partition(":")[2]
+        if name not in stopped:
+            wanted.append(part)
+        elif name not in optional:
+            break
+    return wanted
+
+
+def _list_warnings(view: ClusterView, sid: str) -> list[Condition]:
+    """Return the warnings about the cluster, the service's node and the service."""
+    node = view.services[sid].node
+    return [
+        it
+        for it in find_conditions(view)
+        if it.code.is_warning
+        if it.code.subject is Subject.CLUSTER or it.is_about(Subject.NODE, node) or it.is_about(Subject.SERVICE, sid)
+    ]
+
+
+def _holds_place(record: ServiceRecord, node: str) -> bool:
+    """Whether the service may run on the node, or start there without another decision of the master."""
+    return record.state not in NOT_RUNNING_STATES and node in {record.node, record.target}
+
+
+def _has_room(view: ClusterView, node: str, present: Collection[str], added: Collection[str]) -> bool:
+    memory = Counter({sid: parse_memory(resource.memory or "0") for sid, resource in view.resources.items()})
+    size, needed = static_stats_of(view.snapshot).nodes.get(node), sum(memory[sid] for sid in added)
+    if size is None or not needed:
+        return True
+    return needed + sum(memory[sid] for sid in present) <= size.maxmem * settings_of(view.snapshot).memory_ratio
+
+
+def _is_in_conflict(view: ClusterView, sid: str) -> bool:
+    """Whether another service is configured to use the service's device, or may have been started with it."""
+    configs = [resource.config for other, resource in view.resources.items() if other != sid]
+    for other, admitted in admitted_of(view.snapshot).items():
+        if other != sid:
+            configs += [admitted.config, *admitted.earlier_configs]
+    return "device" in view.resources[sid].config and view.resources[sid].config in configs
+
+
+def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
+    """Yield each command, fault or rule that justifies the stop or move in ``status``, in the words of the history."""
+    old, new, rules = status_of(before).services[sid], status.services[sid], WrittenRules(before)
+    lrm, resources = lrm_of(before, old.node), resources_of(before)
+    commands = {tuple(command.text.split()[:2]) for command in commands_of(before).queue}
+    if new.state == "request_stop":
+        if ("stop", sid) in commands or resources[sid].state != "started":
+            yield "an operator"
+        if status.shutdown:
+            yield "the cluster was shut down"
+        return
+    if new.target in status.maintenance:
+        return  # it would have to leave again
+    if not commands.isdisjoint(product(("migrate", "relocate"), rules.find_companions(sid))):
+        yield "an operator"
+    if old.node in {*status_of(before).maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
+        yield f"{old.node} was in maintenance"
+    if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
+        yield f"failed on {old.node}"
+    yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
+    yield from (f"rule {id_}:" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
+    can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
+    if can_resume and sid not in PREREQUISITES_REPORT.read(before, new.target):
+        yield from _find_optional_reasons(before, sid, new.target)
+        if resources[sid].failback:
+            yield from (f"rule {id_}:" for id_ in rules.find_separating(sid, old.node, status_of(before), status))
+
+
+def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[str]:
+    """Yield why the service is better placed on the target, although it could stay."""
+    rules, records, resource = WrittenRules(before), status_of(before).services, resources_of(before)[sid]
+    if settings_of(before).rebalance and resource.rebalance:
+        yield "evened out the load"
+    if any(records[it].maintenance_node == target for it in rules.find_companions(sid) & records.keys()):
+        yield f"the maintenance of {target} ended"
+    if resource.failback:
+        yield from (f"rule {id_}:" for id_ in rules.find_preferring(sid, records[sid].node, target))

@@ -1,0 +1,336 @@
+"""The features and commands that a simulated operator uses among the faults, with random subjects and values.
+
+The operator makes no change that a command would refuse, and no wrong declaration. Only conflicts of exclusive uses
+are written all the same, because the master must hold them back by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import product
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+
+from hacore.core.documents.checks import validate_member_lists
+from hacore.core.documents.rules import (
+    CheckOfNode,
+    NodeAffinity,
+    NodeAvoidance,
+    NodeCheck,
+    ResourceAffinity,
+    Rule,
+    StartOrder,
+    compile_rules,
+    describe_rule,
+    rules_of,
+)
+from hacore.core.documents.schema import (
+    CLUSTER_SETTINGS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    RESOURCES,
+    RULES,
+    SERVICE_SETTINGS,
+    SETTINGS,
+    STATIC_STATS,
+    Capacity,
+    Resource,
+    SettingField,
+    StaticStats,
+    dump,
+)
+from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.manager.dry_run import check_change, with_documents
+from hacore.core.manager.node_lifecycle import refusal_reason
+from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
+from hacore.core.protocol.requests import JSON
+from hacore_lab.sim.cluster_state import GIB, GROUP_PARTS
+from hacore_lab.sim.faults.fault_actions import COIN_FLIP, EXTRA_SIDS, QUICK_CHECK, FaultActions
+from hacore_lab.sim.simulated_host import describe_service
+from hacore_lab.sim.simulator import Simulator
+
+SETTING_VALUES: Mapping[str, Sequence[Any]] = {
+    "max_restart": (0, 3),
+    "crash_limit": (1, 2, 5),
+    "comment": ("a note",),
+    "memory": ("", "2G", "4G", "6G"),
+    "cpus": (1.0, 4.0),
+    "priority": (0, 0, 5, -5),
+    "rebalance_threshold": (0.1, 1.0),
+    "rebalance_hold_rounds": (0, 5),
+    "rebalance_margin": (0.05, 0.3),
+    "hang_limit_s": (20.0, 40.0),
+    "memory_ratio": (0.75, 1.5),
+    "max_workers": (2, 8),
+    "max_light_workers": (2, 64),
+    "light_types": ("", "proc,ct,vm"),
+}
+"""The values to draw from, for each setting that is neither a flag nor a choice."""
+NODE_SIZES_GIB = (6, 8, 12, 16)
+TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_s": 2.0}, {"round_s": 2.5})
+"""Each applies to the first timing of the run. The last one needs a bridge."""
+RULE_IDS = ("first", "second", "third", "fourth")
+DISK_SIDS, DEVICES = ("disk:a", "disk:b"), ("sda", "sdb")
+GROUP_SID = "group:parts"
+"""The group with optional and stopped members. Its configuration names its members, so the status shows them."""
+MEMBER_NAMES = [part.partition(":")[2] for part in GROUP_PARTS]
+REMOVAL_RETRY_S = 3.0
+
+
+class Workload(FaultActions):
+    """Adds the kinds that change the configuration. Their changes last until :meth:`end_lasting_faults`."""
+
+    def __init__(self, sim: Simulator, rng: Random) -> None:
+        super().__init__(sim, rng)
+        self.active_kinds: Sequence[str] = ()
+        self.phase_end_s = 0.0
+        self.features: dict[str, Callable[[], str]] = {
+            "exclusive": self._assign_device,
+            "prefer": partial(self._set_rule, self._draw_preference),
+            "avoid": partial(self._set_rule, self._draw_avoidance),
+            "together": partial(self._set_rule, lambda sids: ResourceAffinity(sids, "positive")),
+            "apart": partial(self._set_rule, lambda sids: ResourceAffinity(sids, "negative")),
+            "spread": partial(self._set_rule, lambda sids: ResourceAffinity(sids, "negative", strict=False)),
+            "order": partial(self._set_rule, self._draw_order),
+            "requires": partial(self._set_rule, lambda sids: StartOrder(sids[:1], sids[1:], restart=True)),
+            "check": self._require_check,
+            "health": lambda: self._change_service(self._pick_sid(), health=QUICK_CHECK),
+            "memory": self._declare_sizes,
+            "balance": self._enable_rebalancing,
+            "service_setting": self._set_service_setting,
+            "cluster_setting": self._set_cluster_setting,
+            "optional": self._break_optional_part,
+            "member_stop": lambda: self._change_group(stopped_members=self._draw_names(0)),
+        }
+        """The kinds that a cluster file can hold. A fault phase begins with those that it has drawn."""
+        self.actions |= self.features | {
+            "apply": self._apply_file,
+            "restart": self._restart_service,
+            "fence": lambda: self._give_command(f"fence {self._pick_node()}"),
+            "reload": self._reload_node,
+            "timing": self._change_timing,
+            "member": self._change_members,
+            "member_restart": self._restart_part,
+        }
+        self._first_timing, self._is_configured = sim.timing, False
+
+    def end_lasting_faults(self) -> None:
+        """Also undo the changes that could keep a service from running on each node. A new timing stays."""
+        super().end_lasting_faults()
+        if not self._is_configured:
+            return
+        sim, self._is_configured = self.sim, False
+        sim.write(MEMBERS, list(sim.nodes))
+        sim.write(STATIC_STATS, {})
+        sim.services.failing_parts.clear()
+        sim.write(RULES, {id_: rule for id_, rule in (sim.store[RULES].value or {}).items() if id_ not in RULE_IDS})
+        for sid, resource in self.operator.resources.items():
+            config = {"device": sid} if sid in DISK_SIDS else resource.config
+            self.operator.configure(sid, replace(resource, shared_storage=True, stopped_members=[], config=config))
+
+    def reset_settings(self, **settings: JSON) -> None:
+        """Replace the cluster's settings, except its timing and the required ones."""
+        if timing := (self.sim.store[SETTINGS].value or {}).get("timing"):
+            settings["timing"] = timing
+        self.sim.write(SETTINGS, settings | self.sim.required_settings)
+
+    def _write(self, key: str, value: JSON) -> None:
+        self._is_configured = self.has_lasting_faults = True
+        self.sim.write(key, value)
+
+    def _try_to_write(self, key: str, value: JSON) -> bool:
+        """Write a document unless a command would refuse that, and return whether it was written."""
+        before = self.sim.store.read(("",))
+        try:
+            check_change(before, with_documents(before, {key: value}), describe_service)
+        except RefusedError:
+            return False
+        self._write(key, value)
+        return True
+
+    def _flip_coin(self) -> bool:
+        return self.rng.random() < COIN_FLIP
+
+    def _apply_file(self) -> str:
+        """Make several changes at one moment, so that each daemon reads all of them or none."""
+        kinds = [kind for kind in self.active_kinds if kind in self.features] or list(self.features)
+        texts = [self.actions[kind]() for kind in self.rng.choices([*kinds, "request", "configure", "restart"], k=4)]
+        return "; at once, ".join(filter(None, texts))
+
+    # ------------------------------------------------------------------------------------------------------- rules
+
+    def _set_rule(self, draw: Callable[[list[str]], Rule]) -> str:
+        """Add or replace a rule. ``draw`` gets two services."""
+        if len(sids := sorted(self.operator.resources.keys() - EXTRA_SIDS)) <= 1:
+            return ""
+        id_, rule = self.rng.choice(RULE_IDS), draw(self.rng.sample(sids, 2))
+        rule.disable = self.rng.randrange(10) == 0
+        rules = {**rules_of(self.sim.store.read((RULES,))), id_: rule}
+        if compile_rules(rules, self.operator.members).infeasible:
+            return ""
+        self._write(RULES, dump(rules))
+        verb = "disables" if rule.disable else "sets"
+        return f"an operator {verb} the {id_} rule: {describe_rule(rule)}"
+
+    def _require_check(self) -> str:
+        """Let two services need a node check. The checks of all such rules fail on one node, for good."""
+        rule = self._set_rule(lambda sids: NodeCheck(sids, CheckOfNode("true", interval_s=2, timeout_s=1)))
+        failing = self._pick_node()
+        for name, id_ in product(self.sim.nodes, RULE_IDS):
+            self.sim.services.check_outcomes[name, id_] = "failed" if name == failing else "passed"
+        return f"checks fail on {failing}; {rule}"
+
+    def _draw_some(self, names: Sequence[str]) -> list[str]:
+        return self.rng.sample(names, self.rng.randint(1, len(names)))
+
+    def _draw_preference(self, sids: list[str]) -> Rule:
+        nodes = {node: self.rng.randint(1, 2) for node in self._draw_some(self.operator.members)}
+        return NodeAffinity(self._draw_some(sids), nodes, strict=self._flip_coin())
+
+    def _draw_avoidance(self, sids: list[str]) -> Rule:
+        return NodeAvoidance(self._draw_some(sids), [self._pick_node()], strict=self._flip_coin())
+
+    def _draw_order(self, sids: list[str]) -> Rule:
+        return StartOrder(sids[:1], sids[1:], timeout_s=10.0, strict=self._flip_coin())
+
+    # ---------------------------------------------------------------------------------------------------- settings
+
+    def _draw_setting(self, declared: Mapping[str, SettingField]) -> dict[str, Any]:
+        """Return one of the declared settings with a value. Raises KeyError if no values are known for it."""
+        name, kind, _, setting = self.rng.choice(list(declared.values()))
+        if name == "if_isolated":  # otherwise the declaration could be wrong
+            self.sim.services.undetectable.clear()
+        if name == "shared_storage" and name in self.active_kinds:
+            return {name: True}
+        values = (False, True) if kind is bool else list(setting.choices) or SETTING_VALUES[name]
+        return {name: self.rng.choice(values)}
+
+    def _change_service(self, sid: str, **changes: Any) -> str:
+        resources = self.operator.resources
+        if sid not in resources:
+            return ""
+        resources[sid] = replace(resources[sid], reset_if_fenced=False, **changes)
+        return f"an operator sets {changes} for {sid}" if self._try_to_write(RESOURCES, dump(resources)) else ""
+
+    def _change_cluster(self, **changes: JSON) -> str:
+        self._write(SETTINGS, self.sim.store[SETTINGS].value | changes)
+        return f"an operator sets {changes}"
+
+    def _set_service_setting(self) -> str:
+        return self._change_service(self._pick_sid(), **self._draw_setting(SERVICE_SETTINGS))
+
+    def _set_cluster_setting(self) -> str:
+        return self._change_cluster(**self._draw_setting(CLUSTER_SETTINGS))
+
+    def _declare_sizes(self) -> str:
+        """Give all nodes and services a size, and the services a priority."""
+        sizes = {name: self.rng.choice(NODE_SIZES_GIB) for name in self.sim.nodes}
+        self._write(STATIC_STATS, dump(StaticStats({name: Capacity(8, size * GIB) for name, size in sizes.items()})))
+        texts = [
+            self._change_service(
+                sid, **{name: self.rng.choice(SETTING_VALUES[name]) for name in ("memory", "priority")}
+            )
+            for sid in self.operator.resources
+        ]
+        return "; ".join([f"the nodes have {sizes} GiB", *texts])
+
+    def _enable_rebalancing(self) -> str:
+        """Measure the usage, and let the master even out the load."""
+        sim = self.sim
+        if not sim.store[STATIC_STATS].value:
+            sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(sim.nodes, Capacity(8, 64 * GIB)))))
+        sim.write(DYNAMIC_STATS, dump(sim.stats.dynamic_stats(self.operator.resources, sim.services.running)))
+        return self._change_cluster(rebalance=True, scheduler=self.rng.choice(["static", "dynamic"]))
+
+    # ---------------------------------------------------------------------------------------------------- services
+
+    def _restart_service(self) -> str:
+        if (resource := self.operator.resources.get(sid := self._pick_sid())) is None:
+            return ""
+        return self._change_service(sid, version=resource.version + 1, restart_version=resource.version + 1)
+
+    def _provide_group(self) -> Resource:
+        if GROUP_SID not in self.operator.resources:
+            node = self.rng.choice(self.operator.members)
+            self.operator.configure(GROUP_SID, Resource(node, config={"members": [*GROUP_PARTS]}))
+        return self.operator.resources[GROUP_SID]
+
+    def _draw_names(self, least: int) -> list[str]:
+        return self.rng.sample(MEMBER_NAMES, self.rng.randint(least, least + 1))
+
+    def _change_group(self, **changes: Any) -> str:
+        try:
+            validate_member_lists(GROUP_SID, replace(self._provide_group(), **changes))
+        except InvalidInputError:
+            return ""
+        return self._change_service(GROUP_SID, **changes)
+
+    def _break_optional_part(self) -> str:
+        """Declare members optional. One of them crashes, and perhaps never starts again."""
+        names, services = self._draw_names(1), self.sim.services
+        if not (change := self._change_group(optional_members=names)):
+            return ""
+        part, is_lasting = GROUP_PARTS[MEMBER_NAMES.index(names[0])], self._flip_coin()
+        services.failing_parts = {(GROUP_SID, part)} if is_lasting else set()
+        for node in self.operator.find_nodes(GROUP_SID):
+            services.crash(node, GROUP_SID, part)
+        return f"{change}; {part} fails for good" if is_lasting else f"{change}; {part} crashes"
+
+    def _restart_part(self) -> str:
+        group, name = self._provide_group(), self.rng.choice(MEMBER_NAMES)
+        if name == next(it for it in MEMBER_NAMES if it not in group.optional_members):
+            return ""
+        restarts = group.member_restarts
+        return self._change_group(member_restarts={**restarts, name: restarts.get(name, 0) + 1})
+
+    def _assign_device(self) -> str:
+        """Add a service that uses a device, or give it another one. The other such service may have that device."""
+        sid, device, resources = self.rng.choice(DISK_SIDS), self.rng.choice(DEVICES), self.operator.resources
+        resource = resources.setdefault(sid, Resource(self.rng.choice(self.operator.members)))
+        resource.config, resource.version = {"device": device}, resource.version + 1
+        if self._flip_coin():
+            resource.restart_version = resource.version
+        self._write(RESOURCES, dump(resources))
+        return f"an operator lets {sid} on {resource.node} use {device}"
+
+    # ------------------------------------------------------------------------------------------------------- nodes
+
+    def _reload_node(self) -> str:
+        name = self._pick_node()
+        if refusal_reason(self.sim.store.read(("",)), name):
+            return ""
+        self.sim.reload(self.sim.nodes[name])
+        return f"an operator updates {name}"
+
+    def _change_timing(self) -> str:
+        change = self.rng.choice(TIMING_CHANGES)
+        settings = self._first_timing.settings() | dict.fromkeys(DERIVABLE_NAMES, 0.0) | dict(change)
+        self.sim.change_timing(Timing.from_settings(settings))
+        return f"an operator changes the timing to {change}"
+
+    def _change_members(self) -> str:
+        """Add a node that was removed, or else retire one."""
+        members = self.operator.members
+        for name in sorted(self.sim.nodes.keys() - members):
+            self._write(MEMBERS, [*members, name])
+            self.sim.nodes[name].is_defective = False
+            self.sim.boot(name)
+            return f"an operator adds {name}"
+        return self._disable_node(self._retire_node)
+
+    def _retire_node(self, name: str) -> str:
+        node = self.sim.nodes[name]
+
+        def remove() -> None:
+            others = [member for member in self.operator.members if member != name]
+            is_due = node.is_defective and self.sim.now < self.phase_end_s
+            if is_due and (node.powered or not self._try_to_write(MEMBERS, others)):
+                self.sim.schedule(REMOVAL_RETRY_S, remove)
+
+        node.is_defective = True
+        self.sim.shut_down(name, "shutdown")
+        remove()
+        return f"an operator shuts {name} down for good, and removes it when that is allowed"

@@ -1,0 +1,190 @@
+"""What a simulated node meets besides the store: messages of its peers, fencing devices, and clones of its machine.
+
+Fencing devices work, fail, hang or answer late. They never report a wrong power state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
+from hacore.core.protocol.properties import ONE_LOCK_OWNER
+from hacore.core.protocol.requests import (
+    JSON,
+    AskPeers,
+    CollectAgreements,
+    CollectLeaseRequests,
+    CollectPowerOutcomes,
+    Committed,
+    LeaseMessage,
+    PowerOff,
+    PowerOutcome,
+    SendAgreement,
+)
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.state_checker import ViolationError
+
+DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
+"""The possible behaviours of a device; each request draws one."""
+MAX_SWITCH_S, MAX_STATUS_S, MAX_LATE_S = 1.5, 0.5, 30.0
+"""How long a device may take to power off a node, and how long a late device may. ``MAX_STATUS_S`` limits the time
+until it then reads the power state, and the time until its answer arrives."""
+REGISTRATION_RETRY_S = 1.0
+_DEVICE = Device("fence_sim", is_bmc=True, was_recently_on=True, outlets=1)
+
+
+def fencing_setting(nodes: Iterable[str]) -> JSON:
+    """Return the ``fencing`` setting that gives every node a device."""
+    return {node: [[{"agent": "fence_sim"}]] for node in nodes}
+
+
+class FenceDevices:
+    """One fencing device per node. A device completes a request even if the requesting process has ended."""
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+        self.behaviours: Sequence[str] = DEVICE_BEHAVIOURS
+        self.device = _DEVICE
+
+    def power_off(self, process: SimProcess, request: PowerOff) -> tuple[bool, None]:
+        rng, node = self.sim.rng, self.sim.nodes[request.target]
+        behaviour = rng.choice(self.behaviours)
+        self.sim.log(
+            process, f"powers off {node.name}, revision {request.revision}; the device's behaviour: {behaviour}"
+        )
+        if behaviour == "fails":
+            self._report(process, request, "the device failed", rng.uniform(0, MAX_STATUS_S))
+        elif behaviour == "hangs":
+            self._report(process, request, "no answer in time", request.until_s - self.sim.read_clock(process.node))
+        else:
+            doubt = explain_doubtful_switch(self.device, was_off=not node.powered)
+            switch_s = rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
+            self.sim.schedule(switch_s, lambda: self._switch_off(node))
+            self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))
+        return False, None
+
+    def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> tuple[bool, Any]:
+        ended, process.power_outcomes = tuple(process.power_outcomes), []
+        return False, ended
+
+    def _switch_off(self, node: Node) -> None:
+        if node.powered:
+            self.sim.power_off(node.name, "fencing device")
+            self.sim.power_on_later(node.name)
+
+    def _verify(self, process: SimProcess, request: PowerOff, doubt: str) -> None:
+        """Read the power state, and report it after a delay."""
+        reason = doubt or explain_remaining_power(["on" if self.sim.nodes[request.target].powered else "off"])
+        self._report(process, request, reason, self.sim.rng.uniform(0, MAX_STATUS_S))
+
+    def _report(self, process: SimProcess, request: PowerOff, reason: str, delay_s: float) -> None:
+        def arrive() -> None:
+            if process.alive:
+                process.power_outcomes.append(PowerOutcome(request.target, request.revision, not reason, reason))
+                self.sim.wake(process)
+
+        self.sim.schedule(max(0.0, delay_s), arrive)
+
+
+MAX_DELAY_S = 10.0
+"""A message on a broken link may still arrive, up to this much later."""
+
+
+class PeerNetwork:
+    """Delivers requests and agreements, late or never if the link between their nodes is broken."""
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+
+    def ask(self, lrm: SimProcess, request: AskPeers) -> tuple[bool, None]:
+        def arrive(peer: Node) -> None:
+            if crm := peer.daemons.get("crm"):
+                crm.lease_messages[lrm.node.name] = lrm, request.number
+                self.sim.wake(crm)
+
+        for name in request.peers:
+            if name in self.sim.nodes:
+                self._send(lrm.node, self.sim.nodes[name], arrive)
+        return False, None
+
+    def agree(self, crm: SimProcess, request: SendAgreement) -> tuple[bool, None]:
+        lrm = crm.requesters[request.peer]
+        self.sim.checker.on_lease_agreed(crm, lrm.node)
+        self._send(crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)}))
+        return False, None
+
+    def collect(self, process: SimProcess, _: CollectAgreements | CollectLeaseRequests) -> tuple[bool, object]:
+        messages, process.lease_messages = process.lease_messages, {}
+        process.collected_s = self.sim.unskipped_s
+        process.requesters = {node: sender for node, (sender, _) in messages.items()}
+        return False, tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
+
+    def _send(self, source: Node, target: Node, arrive: Callable[[Node], None]) -> None:
+        sim = self.sim
+        if source.can_reach(target):
+            sim.schedule(sim.rng.expovariate(1 / sim.latency_s), lambda: arrive(target))
+        elif sim.rng.random() < sim.late_write_probability:
+            sim.schedule(sim.rng.uniform(0, MAX_DELAY_S), lambda: arrive(target) if source.can_reach(target) else None)
+
+
+class Clones:
+    """Runs the registrations of cloned nodes and of their clones, which compete for the node's name.
+
+    A node registers only once it has been cloned. Until then its daemons start as soon as it boots, which leaves more
+    room for races with the fencing of its last boot.
+    """
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+        self._cloned: set[str] = set()
+
+    def boot_clone(self, original: Node, duration_s: float, *, shares_hardware_ids: bool = False) -> None:
+        """Let a clone try to register for this time. The run raises ViolationError if the clone succeeds."""
+        sim, name = self.sim, original.name
+        if name not in self._cloned:
+            self._cloned.add(name)
+            self._try_once(Registration(name, _identify(original, name), is_reload=True), original)
+        clone = Node(f"clone {sim.next_number()} of {name}", powered=True)
+        sim.schedule(duration_s, lambda: setattr(clone, "powered", False))
+
+        def fail() -> None:
+            raise ViolationError(ONE_LOCK_OWNER, f"a clone runs as {name} (at {sim.now:.3f} s, seed {sim.seed})")
+
+        self._register(name, clone, _identify(clone, name if shares_hardware_ids else clone.name), fail)
+
+    def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
+        if node.name in self._cloned:
+            self._register(node.name, node, _identify(node, node.name), start_daemons)
+        else:
+            start_daemons()
+
+    def _register(self, name: str, host: Node, machine: MachineBoot, on_success: Callable[[], None]) -> None:
+        boot = host.boot_number
+
+        def attempt(registration: Registration) -> None:
+            if not host.powered or host.boot_number != boot:
+                return
+            try:
+                if not self.sim.can_reach_store(host) or host.store_refuses or host.store_is_full:
+                    registration.record_outage()
+                elif self._try_once(registration, host):
+                    on_success()
+                    return
+            except MachineRefusedError as problem:
+                self.sim.log(host.name, problem)
+                self.sim.commit(None, registration.report_refusal(self.sim.store.read(("",)), self.sim.now))
+                registration = Registration(name, machine)  # the process exits, and the init system restarts it
+            self.sim.schedule(REGISTRATION_RETRY_S, lambda: attempt(registration))
+
+        attempt(Registration(name, machine))
+
+    def _try_once(self, registration: Registration, host: Node) -> bool:
+        request = registration.decide(self.sim.store.read(("",)), self.sim.read_clock(host))
+        return request is not None and isinstance(self.sim.commit(None, request), Committed)
+
+
+def _identify(host: Node, firmware_id: str) -> MachineBoot:
+    return MachineBoot(f"{host.boot_id}/1", host.name, firmware_id, [], "/etc/hacore")

@@ -1,0 +1,236 @@
+"""The state of one simulated node: its processes, connections, calls and container engine."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any, TypeAlias
+
+from hacore.core.evidence import side_effects
+from hacore.core.evidence.health import HealthTracker
+from hacore.core.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey
+from hacore.core.operations.jobs import JobOperations
+from hacore.core.protocol.requests import (
+    STATE_DISK,
+    Message,
+    Outcome,
+    PowerOutcome,
+    Request,
+    RequestGenerator,
+    Sleep,
+    Unavailable,
+)
+
+_ROOT_GROUP, _SOCKET = "/sys/fs/cgroup", "/run/docker.sock"
+_WORDS = side_effects.split_words("/usr/bin/docker run --rm image")
+
+
+class ContainerEngine:
+    """The containers of the services in ``running``, and the records that a real driver keeps of their starts.
+
+    While the engine is unreachable, the service's own process, the engine's client, has ended. Only the attribution of
+    side effects then shows that the service has not.
+    """
+
+    def __init__(self, running: Collection[str]) -> None:
+        self._running = running
+        self._containers: dict[str, tuple[SideEffect, float]] = {}
+        """By service, each with its start time. Only the order of times matters, so they count the starts."""
+        self._records: dict[str, Record] = {}
+        self._starts = 0
+
+    def has_container(self, sid: str) -> bool:
+        return sid in self._running and sid in self._containers
+
+    def record_start(self, sid: str) -> None:
+        """Create the container of a service that has just been started, and record what has appeared."""
+        record = self._records[sid] = Record("", self._starts, set(), [], hands_over=True, engine=_SOCKET)
+        self._starts += 1
+        group = f"{_ROOT_GROUP}/system.slice/docker-{self._starts}.scope"
+        self._containers[sid] = SideEffect("control group", group), self._starts
+        record.appeared = list(side_effects.find_suspects(self._observe_scene(sid)).items())
+
+    def find_remains(self, sid: str) -> set[SideEffect]:
+        """Return the containers that keep a service on the node, after its client has ended."""
+        return side_effects.find_remains(self._observe_scene(sid), StopBeginning())
+
+    def find_remains_of_kill(self, sid: str) -> set[SideEffect]:
+        """Return the same after a stop that has found no client, and so could not end the container."""
+        stop = side_effects.begin_stop(self._observe_scene(sid), has_processes=False, is_attached=False)
+        self._records[sid], stop = side_effects.discount_stop(self._records[sid], stop)
+        return side_effects.find_remains(self._observe_scene(sid), stop)
+
+    def _observe_scene(self, sid: str) -> Scene:
+        users = [user for user in self._containers if user in self._running]
+        record, survey = self._records[sid], Survey({}, dict(self._containers[user] for user in users))
+        new = side_effects.drop_explained(side_effects.find_newer(record, _WORDS, survey), record.managed, _ROOT_GROUP)
+        return Scene(record, _WORDS, new, {user: self._records[user] for user in users if user != sid})
+
+
+BOOT_S = 2.0
+"""The duration of a boot, unless a run sets another one. It is short, to save simulated time."""
+STORE_TIMEOUT = Unavailable("no answer in time")
+NO_LEADER = Unavailable("the store has no leader")
+NO_SPACE = Unavailable("the store has reached its quota")
+Deferral: TypeAlias = Callable[[Callable[[], None]], None]
+"""Takes an action, and runs it later."""
+
+
+@dataclass(eq=False)
+class SimProcess:
+    """A daemon, a worker, or a run of the replica table. The threads of an LRM are paused and killed with it."""
+
+    number: int
+    kind: str
+    node: Node
+    machine: Any
+    parent: SimProcess | None = None
+    generator: RequestGenerator[Any] | None = None
+    request: Request[Any] | None = None
+    """The request whose answer the process awaits."""
+    alive: bool = True
+    paused: bool = False
+    next_step: Callable[[], None] | None = None
+    """The next step, taken when the process is resumed."""
+    sleep: Sleep | None = None
+    signals: set[str] = field(default_factory=set)
+    outcomes: list[Outcome] = field(default_factory=list)
+    """Outcomes of an LRM's workers that it has not yet collected."""
+    health: HealthTracker = field(default_factory=lambda: HealthTracker(lambda _: None))
+    """The health checks of an LRM."""
+    power_outcomes: list[PowerOutcome] = field(default_factory=list)
+    """Outcomes of a CRM's power-offs that it has not yet collected."""
+    check_results: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """Results of an LRM's node checks that it has not yet collected."""
+    lease_messages: dict[str, tuple[SimProcess, int]] = field(default_factory=dict)
+    """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
+    requesters: dict[str, SimProcess] = field(default_factory=dict)
+    """By node: the LRM whose request a CRM has collected last."""
+    collected_s: float = 0.0
+    """When the CRM collected these requests, without skipped time."""
+    silent: set[str] = field(default_factory=set)
+    """Of an LRM: see :class:`JobOperations`."""
+    operations: JobOperations | None = None
+    """Of a worker, from its first request about its service."""
+    connection: MuxConnection | None = None
+    messages: deque[Message] = field(default_factory=deque)
+    receive_number: int = 0
+    """The number of the pending ``Receive`` of a multiplexer; 0 if there is none."""
+
+    def __post_init__(self) -> None:
+        self.root = self.parent or self
+
+    @property
+    def actor(self) -> str:
+        """The process's name in events. A worker has the name of its LRM."""
+        return f"{self.node.name}/{self.root.kind}"
+
+    def __str__(self) -> str:
+        return f"{self.node.name}/{self.kind}#{self.number}"
+
+
+@dataclass(eq=False)
+class MuxConnection:
+    """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.node.watchdogs.multiplexer_socket`."""
+
+    number: int
+    mux: SimProcess
+    owner: SimProcess
+    pending_calls: deque[tuple[Call, Message]] = field(default_factory=deque)
+    """Calls without an answer."""
+
+
+@dataclass(eq=False)
+class Call:
+    """A call to the store or the multiplexer. ``answer`` is the error for a time-out until the real answer arrives."""
+
+    process: SimProcess
+    answer: Any
+    on_timeout: Callable[[], None] = lambda: None
+    arrived: bool = False
+    finished: bool = False
+    record_duration: Callable[[bool], None] = lambda _: None
+    """Called when the caller continues, with whether the answer has arrived."""
+
+
+@dataclass(eq=False)
+class Node:
+    name: str
+    powered: bool = False
+    cut_off: bool = False
+    """The node has no network."""
+    unreachable_peers: set[str] = field(default_factory=set)
+    """The nodes that this node's messages do not reach."""
+    pending_writes: set[str] = field(default_factory=set)
+    """Killed services whose writes the kernel has yet to deliver."""
+    survivors: set[str] = field(default_factory=set)
+    """Killed services that still run, where no probe finds them."""
+    reset_reasons: tuple[str, ...] = ()
+    operations: set[int] = field(default_factory=set)
+    """The numbers of the workers whose start, stop or move is in progress, even if their LRM was killed."""
+    loses_answers: bool = False
+    """The node's requests reach the store, but the answers are lost."""
+    store_refuses: bool = False
+    """The store answers the node's calls with an error."""
+    store_is_full: bool = False
+    """The store answers the node's reads, and refuses its writes."""
+    store_fails: bool = False
+    """The node's calls to the store time out, although it has a network."""
+    disabled_daemons: set[str] = field(default_factory=set)
+    """Kinds of daemons that an operator has stopped. The init system does not restart them in this boot."""
+    is_defective: bool = False
+    """The node does not boot any more."""
+    has_watchdog: bool = True
+    """False: the hardware watchdog cannot be opened."""
+    can_start_lrm: bool = True
+    """False: no new LRM gets to its first round, as after a broken update."""
+    hanging: set[str] = field(default_factory=set)
+    """STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
+    boot_number: int = 0
+    clock_rate: float = 1.0
+    clock_offset_s: float = 0.0
+    armed: bool = False
+    """The hardware watchdog is running."""
+    opened_by: SimProcess | None = None
+    saved_deadlines: dict[int, float] = field(default_factory=dict)
+    """What a killed multiplexer leaves to the next one."""
+    fed_s: float = 0.0
+    """When the hardware watchdog was last fed, in simulated time."""
+    running: set[str] = field(default_factory=set)
+    copies: set[str] = field(default_factory=set)
+    """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
+    autostart: set[str] = field(default_factory=set)
+    """Services of which the next boot starts a copy."""
+    instances: dict[str, str] = field(default_factory=dict)
+    """By service: the instance with which it was last started here."""
+    daemons: dict[str, SimProcess] = field(default_factory=dict)
+    workers: list[SimProcess] = field(default_factory=list)
+    replica_runs: list[SimProcess] = field(default_factory=list)
+    shutdown_kind: str = ""
+    is_reloading: bool = False
+    """All daemons restart, as soon as the LRM has exited."""
+    disturbed_s: float = -inf
+    """The end of the last fault that justifies a reset, in simulated time."""
+    failed_call_s: float = -inf
+    """When a call to the store last timed out or was refused."""
+    kills_s: list[float] = field(default_factory=list)
+    """When the LRM or the multiplexer was killed."""
+
+    def __post_init__(self) -> None:
+        self.engine = ContainerEngine(self.running)
+
+    @property
+    def boot_id(self) -> str:
+        """The name of this boot, in traces and in the registration of the machine."""
+        return f"{self.name}.{self.boot_number}"
+
+    @property
+    def can_work(self) -> bool:
+        """Whether the node has no lasting fault that keeps it from running services while it is on."""
+        return self.has_watchdog and self.can_start_lrm and STATE_DISK not in self.hanging
+
+    def can_reach(self, peer: Node) -> bool:
+        """Whether this node's messages reach that one."""
+        return peer is self or not (self.cut_off or peer.cut_off or peer.name in self.unreachable_peers)

@@ -1,0 +1,724 @@
+"""Answer the requests of simulated daemons."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import cache, partial
+from typing import Any
+
+from hacore.core.daemons.worker import undetermined_outcome
+from hacore.core.documents.checks import parse_check
+from hacore.core.documents.service_facts import collect_facts
+from hacore.core.evidence.observations import Processes
+from hacore.core.evidence.reset import find_reset_reasons, list_declarations
+from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.jobs import JobOperations
+from hacore.core.operations.searches import CopySearch, is_present
+from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
+from hacore.core.protocol.locks import Lock
+from hacore.core.protocol.requests import (
+    HANG_NOTICE,
+    NO_ANSWER,
+    STATE_DISK,
+    AbortOperation,
+    Accepted,
+    AskPeers,
+    CanMigrate,
+    Clock,
+    CloseHardware,
+    CloseWatchdog,
+    CollectAgreements,
+    CollectCheckResults,
+    CollectLeaseRequests,
+    CollectOutcomes,
+    CollectPowerOutcomes,
+    DescribeServices,
+    EmitEvent,
+    EndOrphans,
+    FeedHardware,
+    FindCopies,
+    FindResetReasons,
+    FindServices,
+    Job,
+    KeepAlive,
+    KillServices,
+    ListStarted,
+    Message,
+    Migrate,
+    OpenHardware,
+    OpenWatchdog,
+    Outcome,
+    PendingSignals,
+    PowerOff,
+    Probe,
+    Purpose,
+    Read,
+    Receive,
+    Refused,
+    RemoveLock,
+    Reply,
+    Request,
+    RestartMembers,
+    ResumeWatchdog,
+    RowFired,
+    RowsDecided,
+    RunCheck,
+    SaveDeadlines,
+    SendAgreement,
+    ShortenTimeout,
+    Snapshot,
+    Spawn,
+    Start,
+    Stop,
+    StopCopy,
+    Transact,
+    Unavailable,
+    WallClock,
+)
+from hacore.node.trace.format import ROUTINE_ROWS
+from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
+from hacore_lab.sim.node_state import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, SimProcess
+from hacore_lab.sim.simulated_host import (
+    CopyDriver,
+    Replicas,
+    SimulatedHost,
+    describe_service,
+    name_instance,
+    survives_migration,
+)
+from hacore_lab.sim.simulator_core import SimulatorCore
+
+LOSS_PROBABILITY = 0.5
+"""The probability that a pending transaction is lost when its node is disconnected."""
+HANG_DELAY_S = 12.0
+"""The additional time it takes to start, stop or move a service that hangs."""
+STALL_S = 30.0
+"""The time after which a driver aborts a live move that makes no progress."""
+PROBE_GIVE_UP_S = 62.0
+"""The time after which a worker gives up on a monitor that hangs: three tries of 20 s, with pauses of 1 s."""
+MAX_KILL_S = 0.2
+"""The longest time that it takes to kill all services of a node."""
+RETRANSMIT_S = 30.0
+"""The interval in which a kernel sends its pending writes again."""
+SHORTEST_TIMEOUT_S = 1.0
+"""The shortest timeout of the hardware watchdogs."""
+ANSWER_LATER = (True, None)
+"""A handler's result if a later event will deliver the answer."""
+
+
+def _must_hang(node: Node, request: Request[Any] | None) -> bool:
+    """Whether a worker gets no answer for now. Probes need no disk, but starts and stops are recorded there."""
+    if isinstance(request, Probe):
+        return request.sid in node.hanging
+    return isinstance(request, Start | Stop) and STATE_DISK in node.hanging
+
+
+class RequestHandler:
+    """Answers requests, immediately or by a later event."""
+
+    def __init__(self, sim: SimulatorCore, replicas: Replicas) -> None:
+        self.sim, self.replicas = sim, replicas
+        self.fence_devices = FenceDevices(sim)
+        self._copy_outcomes: dict[int, list[Outcome]] = {}
+        """By the number of an LRM's process."""
+        self._copy_searches: dict[int, CopySearch] = {}
+        """By the number of an LRM's process."""
+        self._get_host = cache(partial(SimulatedHost, sim, replicas))
+        peers = PeerNetwork(sim)
+        self._handlers: dict[type[Request[Any]], Callable[[SimProcess, Any], tuple[bool, Any]]] = {
+            RowFired: self._log_row,
+            EmitEvent: self._emit_event,
+            Clock: lambda process, _: (False, sim.read_clock(process.node)),
+            WallClock: lambda *_: (False, sim.now),
+            PendingSignals: lambda process, _: (False, frozenset(process.signals)),
+            Read: self._read,
+            Transact: self._transact,
+            AskPeers: peers.ask,
+            SendAgreement: peers.agree,
+            CollectAgreements: peers.collect,
+            CollectLeaseRequests: peers.collect,
+            FindResetReasons: self._find_reset_reasons,
+            KillServices: self._kill_services,
+            EndOrphans: self._end_orphans,
+            ListStarted: lambda process, _: (False, tuple(sorted(process.node.running))),
+            OpenWatchdog: lambda process, request: self._connect(process, "open", request.deadline_s),
+            ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
+            KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
+            CloseWatchdog: lambda process, _: self._call_mux(process, "close", 0.0),
+            Spawn: self._spawn,
+            CollectOutcomes: self._collect_outcomes,
+            FindServices: self._find_services,
+            FindCopies: self._find_copies,
+            StopCopy: self._stop_copy,
+            RunCheck: self._run_check,
+            CollectCheckResults: self._collect_check_results,
+            RowsDecided: lambda *_: (False, None),
+            PowerOff: self.fence_devices.power_off,
+            CollectPowerOutcomes: self.fence_devices.collect_outcomes,
+            Probe: self._probe,
+            Start: partial(replicas.prepare_start, self._start),
+            RestartMembers: self._start,
+            Stop: self._stop,
+            AbortOperation: self._unlock,
+            RemoveLock: self._unlock,
+            DescribeServices: lambda _, request: (False, collect_facts(request.snapshot, describe_service)),
+            CanMigrate: lambda _, request: (False, survives_migration(request.sid)),
+            Migrate: self._migrate,
+            Receive: self._receive,
+            Reply: self._reply,
+            SaveDeadlines: self._save_deadlines,
+            OpenHardware: self._open_hardware,
+            FeedHardware: self._feed,
+            ShortenTimeout: self._shorten_timeout,
+            CloseHardware: self._close_hardware,
+            **replicas.handlers,
+        }
+
+    def add_handlers(self, handlers: Mapping[type[Request[Any]], Callable[..., tuple[bool, Any]]]) -> None:
+        """Answer further types of requests."""
+        self._handlers.update(handlers)
+
+    def handle(self, process: SimProcess, request: Request[Any]) -> tuple[bool, Any]:
+        """Return whether the answer is delivered later, and the answer if not."""
+        if process.node.hanging and _must_hang(process.node, request):
+            retry = partial(self._handle_again, process, request)
+            self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))
+            return ANSWER_LATER
+        return self._handlers[type(request)](process, request)
+
+    def _handle_again(self, process: SimProcess, request: Request[Any]) -> None:
+        is_pending, answer = self.handle(process, request)
+        if not is_pending:
+            self.sim.answer(process, answer)
+
+    def _log_row(self, process: SimProcess, request: RowFired) -> tuple[bool, None]:
+        if request.row not in ROUTINE_ROWS:
+            self.sim.log(process, request.row)
+        return False, None
+
+    def _emit_event(self, process: SimProcess, request: EmitEvent) -> tuple[bool, None]:
+        self.sim.log(process, f"reports {request.event} {dict(request.fields)}")
+        self.sim.log_event(process.actor, request.event, request.fields)
+        return False, None
+
+    def _spawn(self, process: SimProcess, request: Spawn) -> tuple[bool, None]:
+        self.sim.log(process, f"spawns {request.job.state} {request.job.sid}, request {request.job.request_id}")
+        self._get_copy_search(process).forget(request.job.sid)
+        self.sim.spawn(process, request.job)
+        return False, None
+
+    def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> tuple[bool, Any]:
+        ended, process.outcomes = tuple(process.outcomes), []
+        if (node := process.node).hanging:
+            noticed = {worker.machine.job.sid for worker in node.workers if _must_hang(node, worker.request)}
+            noticed |= node.hanging & {STATE_DISK}
+            ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
+        return False, ended
+
+    def _run_check(self, lrm: SimProcess, request: RunCheck) -> tuple[bool, None]:
+        outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
+
+        def finish() -> None:
+            reason = "" if outcome == "passed" else "injected fault"
+            lrm.check_results[request.name] = "failed" if outcome == "hangs" else outcome, reason
+            if request.is_awaited:
+                self.sim.wake(lrm)
+
+        timeout_s = parse_check(request.check, request.name).timeout_s
+        self.sim.schedule(timeout_s if outcome == "hangs" else self.sim.rng.uniform(0.01, 0.2), finish)
+        return False, None
+
+    def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> tuple[bool, Any]:
+        ended, lrm.check_results = lrm.check_results, {}
+        return False, ended
+
+    def _get_copy_search(self, lrm: SimProcess) -> CopySearch:
+        if lrm.number not in self._copy_searches:
+            self._copy_searches[lrm.number] = CopySearch(SimulatedHost(self.sim, self.replicas, lrm.node, CopyDriver))
+        return self._copy_searches[lrm.number]
+
+    def _find_copies(self, lrm: SimProcess, request: FindCopies) -> tuple[bool, Any]:
+        search = self._get_copy_search(lrm)
+        searches = (
+            Outcome(job.request_id, job.sid, "running" if search.list_copies(job, request.own) else "absent")
+            for job in request.jobs
+        )
+        return False, (*self._copy_outcomes.pop(lrm.number, ()), *searches)
+
+    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> tuple[bool, None]:
+        job = request.job
+
+        def stop() -> None:
+            self.sim.checker.on_copy_stop(lrm.node, job.sid)
+            code = "stuck"
+            with suppress(ServiceError):
+                self._get_copy_search(lrm).stop_copies(job, request.own)
+                self.sim.log(lrm, f"STOPS a copy of {job.sid}")
+                code = "success"
+            self._copy_outcomes.setdefault(lrm.number, []).append(Outcome(job.request_id, job.sid, code))
+
+        self.sim.schedule(self._draw_duration_s(job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
+        return False, None
+
+    def _find_services(self, lrm: SimProcess, request: FindServices) -> tuple[bool, Any]:
+        working = [worker.machine.job for worker in lrm.node.workers]
+        return False, tuple(
+            Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs
+        )
+
+    def _search(self, node: Node, job: Job, working: list[Job]) -> str:
+        with suppress(ServiceError):
+            return "running" if is_present(self._get_host(node), job, working) else "absent"
+        return "unknown"
+
+    # ------------------------------------------------------------------------------------------------------- calls
+
+    def _start_mux_call(self, process: SimProcess, on_timeout: Callable[[], None]) -> Call:
+        call = Call(process, NO_ANSWER, on_timeout)
+        self.sim.schedule(self.sim.timing.call_timeout_s, partial(self._resume_caller, call))
+        return call
+
+    def _start_store_call(self, process: SimProcess) -> Call:
+        sim, timeout = self.sim, process.machine.call_timeout
+        call = Call(process, STORE_TIMEOUT, partial(self._record_failed_call, process.node))
+        if sim.adapts_timeouts:
+            call.record_duration = partial(self._record_duration, process, sim.read_clock(process.node))
+        sim.schedule(timeout.choose_s(sim.read_clock(process.node)), partial(self._resume_caller, call))
+        return call
+
+    def _record_duration(self, process: SimProcess, began_s: float, is_answered: bool) -> None:
+        process.machine.call_timeout.record(began_s, self.sim.read_clock(process.node), is_answered=is_answered)
+
+    def _deliver_answer(self, call: Call, answer: Any, via: Node | None = None) -> None:
+        """Deliver an answer, unless the call has timed out or the store's answers do not reach the node ``via``."""
+        if via and (not self.sim.can_reach_store(via) or via.loses_answers):
+            return
+        if call.finished:
+            if isinstance(answer, Snapshot):  # like the answer to a probe of etcd's driver
+                call.record_duration(True)
+        else:
+            call.answer, call.arrived = answer, True
+            self._resume_caller(call)
+
+    def _resume_caller(self, call: Call) -> None:
+        """Let the process continue with the current answer. A paused process continues when it is resumed."""
+        process = call.process
+        if not call.finished and not (process.root.paused and process.next_step):
+            self.sim.proceed(process, partial(self._complete_call, call))
+
+    def _complete_call(self, call: Call) -> None:
+        if not call.finished:
+            call.finished = True
+            call.record_duration(call.arrived)
+            if not call.arrived:
+                call.on_timeout()
+            self.sim.answer(call.process, call.answer)
+
+    def draw_latency_s(self) -> float:
+        """Return a random latency of a message to or from the store."""
+        rng = self.sim.rng
+        if self.sim.slow_call_probability and rng.random() < self.sim.slow_call_probability:
+            return rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
+        return rng.expovariate(1 / self.sim.latency_s) + self.sim.store_delay_s / 2
+
+    def _record_failed_call(self, node: Node) -> None:
+        node.failed_call_s = self.sim.now
+
+    def _refuse(self, call: Call, error: Unavailable) -> tuple[bool, Any]:
+        self._record_failed_call(call.process.node)
+        self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, error))
+        return ANSWER_LATER
+
+    def _read(self, process: SimProcess, request: Read) -> tuple[bool, Any]:
+        node = process.node
+        call = self._start_store_call(process)
+        if not self.sim.can_reach_store(node):
+            return ANSWER_LATER
+        if node.store_refuses:
+            return self._refuse(call, NO_LEADER)
+
+        def read() -> None:
+            if self.sim.can_reach_store(node):
+                snapshot = self.sim.store.read(request.prefixes)
+                self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, snapshot, node))
+
+        self.sim.schedule(self.draw_latency_s(), read)
+        return ANSWER_LATER
+
+    def _transact(self, process: SimProcess, request: Transact) -> tuple[bool, Any]:
+        sim, node, boot = self.sim, process.node, process.node.boot_number
+        call = self._start_store_call(process)
+        if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
+            return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
+        token = Lock.from_document(process.machine.mastership.lock) if process.kind == "crm" else Lock()
+
+        def write(late: bool, *, travels: bool = True) -> None:
+            if late and travels and (not sim.can_reach_store(node) or node.boot_number != boot or not node.powered):
+                return
+            if not late and not sim.can_reach_store(node) and sim.rng.random() < LOSS_PROBABILITY:
+                return
+            answer = sim.commit(process, request, token)
+            if late:
+                sim.log(process, f"LATE: {sorted(request.writes)} -> {answer}")
+            sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, answer, node))
+
+        if later := sim.defer_write(process, request):
+            later(lambda: write(True, travels=False))
+        elif sim.can_reach_store(node):
+            sim.schedule(self.draw_latency_s(), lambda: write(False))
+        elif sim.rng.random() < sim.late_write_probability:
+            sim.schedule(sim.rng.uniform(0, 10), lambda: write(True))
+        return ANSWER_LATER
+
+    # ------------------------------------------------------------------------------------- the multiplexer's clients
+
+    def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
+        if process.connection is not None:
+            if self._is_connected(process.connection):
+                return False, Refused("already open")
+            process.connection = None
+        mux = process.node.daemons.get("mux")
+        if mux is None:
+            return False, Refused("no multiplexer")
+        process.connection = MuxConnection(self.sim.next_number(), mux, process)
+        return self._call_mux(process, verb, deadline_s)
+
+    def _call_mux(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
+        client = process.connection
+        if client is None or not self._is_connected(client):
+            process.connection = None
+            return False, Refused("not open, or the multiplexer died")
+
+        def hang_up() -> None:
+            """After a time-out, send a close after an open or a close, and disconnect except after a keepalive."""
+            if verb in {"open", "close"} and process.connection is client:
+                self._post(client.mux, Message(client.number, "close"))
+            if verb != "keepalive" and process.connection is client:
+                self._disconnect(process)
+
+        call = self._start_mux_call(process, hang_up)
+        message = Message(client.number, verb, deadline_s)
+        client.pending_calls.append((call, message))
+        self._post(client.mux, message)
+        return ANSWER_LATER
+
+    def _is_connected(self, client: MuxConnection) -> bool:
+        """Whether the connection leads to a multiplexer, or will lead to the next one."""
+        return client.mux.alive or client.number in client.mux.node.saved_deadlines
+
+    def _save_deadlines(self, mux: SimProcess, request: SaveDeadlines) -> tuple[bool, None]:
+        mux.node.saved_deadlines = dict(request.deadlines)
+        return False, None
+
+    def hand_over_clients(self, mux: SimProcess) -> None:
+        """Connect the clients that a killed multiplexer has left to a new one. Requests that were received are lost."""
+        node, lrm = mux.node, mux.node.daemons.get("lrm")
+        killed = node.opened_by
+        if killed is None or not node.saved_deadlines:
+            return
+        node.opened_by = mux
+        for number in node.saved_deadlines:
+            waiting = [message for message in killed.messages if message.client == number]
+            mux.messages.extend(waiting)
+            client = lrm.connection if lrm else None
+            if client and client.number == number:
+                client.mux = mux
+                client.pending_calls = deque(
+                    (call, message)
+                    for call, message in client.pending_calls
+                    if any(message is unread for unread in waiting)
+                )
+            else:
+                mux.messages.append(Message(number, "gone"))
+
+    def _post(self, mux: SimProcess, message: Message) -> None:
+        mux.messages.append(message)
+        if mux.receive_number:
+            number = mux.receive_number
+            self.sim.schedule(self.sim.rng.uniform(0, 0.002), lambda: self._deliver_message(mux, number))
+
+    def _receive(self, mux: SimProcess, request: Receive) -> tuple[bool, Any]:
+        if mux.messages:
+            return False, mux.messages.popleft()
+        mux.receive_number = number = self.sim.next_number()
+        delay_s = (request.until_s - self.sim.read_clock(mux.node)) / mux.node.clock_rate
+        self.sim.schedule(max(0.0001, delay_s), lambda: self._deliver_message(mux, number))
+        return ANSWER_LATER
+
+    def _deliver_message(self, mux: SimProcess, receive_number: int) -> None:
+        if mux.receive_number == receive_number:
+            mux.receive_number = 0
+            self.sim.proceed(mux, lambda: self.sim.answer(mux, mux.messages.popleft() if mux.messages else None))
+
+    def _reply(self, mux: SimProcess, request: Reply) -> tuple[bool, None]:
+        lrm = mux.node.daemons.get("lrm")
+        client = lrm.connection if lrm else None
+        if lrm and client and client.number == request.client and client.pending_calls:
+            call, message = client.pending_calls.popleft()
+            if isinstance(request.answer, Accepted) and message.verb in {"open", "keepalive"}:
+                self.sim.checker.on_deadline_accepted(mux.node, message.deadline_s)
+            self.sim.schedule(
+                self.sim.rng.uniform(0, 0.002),
+                lambda: self._deliver_reply(lrm, client, call, message.verb, request.answer),
+            )
+        return False, None
+
+    def _deliver_reply(
+        self, lrm: SimProcess, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
+    ) -> None:
+        """Deliver the multiplexer's answer. A refused open or resume and an accepted close end the connection."""
+        if call.finished or not lrm.alive:
+            return
+        if lrm.connection is client and verb in ({"close"} if isinstance(answer, Accepted) else {"open", "resume"}):
+            self._disconnect(lrm)
+        self._deliver_answer(call, answer)
+
+    def _disconnect(self, process: SimProcess) -> None:
+        client, process.connection = process.connection, None
+        if client and client.mux.alive:
+            self._post(client.mux, Message(client.number, "gone"))
+
+    def close_connections(self, process: SimProcess) -> None:
+        """Close the connections of a process that has ended."""
+        if process.kind == "lrm":
+            self._disconnect(process)
+        elif process.kind == "mux":
+            lrm = process.node.daemons.get("lrm")
+            if lrm and lrm.connection and not self._is_connected(lrm.connection):
+                calls, lrm.connection = list(lrm.connection.pending_calls), None
+                for call, _ in calls:
+                    self._deliver_answer(call, Refused("the multiplexer died"))
+
+    # ---------------------------------------------------------------------------------------------------- hardware
+
+    def _open_hardware(self, mux: SimProcess, _: OpenHardware) -> tuple[bool, bool]:
+        node = mux.node
+        if node.armed or not node.has_watchdog:
+            return False, False
+        node.armed, node.opened_by = True, mux
+        self._restart_timer(node, self.sim.timing.hardware_s)
+        self.sim.log(mux, "hardware armed")
+        return False, True
+
+    def _restart_timer(self, node: Node, timeout_s: float) -> None:
+        node.fed_s = fed_s = self.sim.now
+        boot = node.boot_number
+
+        def expire() -> None:
+            if node.powered and node.boot_number == boot and node.armed and node.fed_s == fed_s:
+                self.reset(node)
+
+        self.sim.schedule(timeout_s, expire)
+
+    def reset(self, node: Node) -> None:
+        self.sim.log(node.name, "WATCHDOG RESET")
+        self.sim.log_event("hardware", "watchdog_reset", {"node": node.name})
+        self.sim.checker.on_reset(node)
+        self.sim.power_off(node.name, "watchdog")
+        self.sim.schedule(self.sim.boot_s, lambda: self.sim.boot(node.name))
+
+    def _feed(self, mux: SimProcess, request: FeedHardware) -> tuple[bool, None]:
+        if mux.node.armed and mux.node.opened_by is mux:
+            self._restart_timer(mux.node, request.timeout_s)
+        return False, None
+
+    def _shorten_timeout(self, mux: SimProcess, _: ShortenTimeout) -> tuple[bool, None]:
+        if mux.node.armed and mux.node.opened_by is mux:
+            self._restart_timer(mux.node, min(SHORTEST_TIMEOUT_S, self.sim.timing.hardware_s))
+        return False, None
+
+    def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> tuple[bool, None]:
+        node = mux.node
+        if node.opened_by is mux:
+            node.armed, node.opened_by = False, None
+            node.saved_deadlines.clear()
+            self.sim.log(mux, "hardware disarmed")
+            self.sim.checker.on_watchdog_closed(node)
+        return False, None
+
+    # ---------------------------------------------------------------------------------------------------- services
+
+    def _draw_duration_s(self, sid: str, min_s: float, max_s: float) -> float:
+        hangs_s = HANG_DELAY_S if sid in self.sim.services.hanging else 0.0
+        return self.sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
+
+    def _finish_later(self, process: SimProcess, delay_s: float, action: Callable[[], Any]) -> tuple[bool, Any]:
+        """Run an action after a delay, even if the requesting process has ended, unless the operation was killed."""
+        operations = process.node.operations
+        operations.add(process.number)
+
+        def finish() -> None:
+            if process.number in operations:
+                operations.remove(process.number)
+                answer = action()
+                self.sim.schedule(self.sim.rng.uniform(0, 0.05), lambda: self.sim.answer(process, answer))
+
+        self.sim.schedule(delay_s, finish)
+        return ANSWER_LATER
+
+    def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> tuple[bool, bool]:
+        """End the commands that an earlier LRM has left."""
+        operations, own = lrm.node.operations, {worker.number for worker in lrm.node.workers}
+        # While a service hangs, commands cannot be killed.
+        if not self.sim.services.hanging:
+            operations.intersection_update(own)
+        if operations - own:
+            self.sim.disturb(lrm.node)
+        return False, operations <= own
+
+    def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> tuple[bool, Any]:
+        node, services = lrm.node, self.sim.services
+        survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
+        visible = survivors.keys() - services.undetectable
+        storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
+        reasons = find_reset_reasons(list_declarations(request.jobs), survivors, storage)
+        node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())
+        return False, node.reset_reasons
+
+    def _retransmit_later(self, node: Node) -> None:
+        def retransmit() -> None:
+            if not node.cut_off:
+                node.pending_writes.clear()
+            self._retransmit_later(node)
+
+        if node.pending_writes:
+            self.sim.schedule(RETRANSMIT_S, retransmit)
+
+    def _kill_services(self, lrm: SimProcess, request: KillServices) -> tuple[bool, Any]:
+        """Kill the node's services, and answer whether their end is verified."""
+        # Services that are stuck survive, and the end of those whose monitor hangs cannot be verified.
+        node, services = lrm.node, self.sim.services
+        sids = {job.sid for job in request.jobs}
+        for worker in node.workers:
+            worker.alive = False
+        for ended in (node.workers, node.operations, lrm.outcomes):
+            ended.clear()
+        self.sim.checker.on_workers_ended(lrm)
+        lrm.health.retain(())
+        node.survivors |= sids & node.running & services.uncontained
+        node.pending_writes |= sids & node.running & services.on_shared_storage
+        self._retransmit_later(node)
+
+        def kill() -> bool:
+            killed = set()
+            for job in request.jobs:
+                with suppress(ServiceError):
+                    kill_service(self._get_host(node), job.sid, job.config)
+                    killed.add(job.sid)
+            self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
+            is_complete = is_kill_complete(self._get_host(node), request.jobs, killed, [Processes("")])
+            if not is_complete:
+                self.sim.disturb(node)
+            return is_complete
+
+        return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
+
+    def _get_operations(self, worker: SimProcess) -> JobOperations:
+        if worker.operations is None:
+            lrm = worker.root
+            worker.operations = JobOperations(self._get_host(worker.node), lrm.health, lrm.silent, worker.machine.job)
+        return worker.operations
+
+    def _probe(self, process: SimProcess, request: Probe) -> tuple[bool, Any]:
+        """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
+        operations = self._get_operations(process)
+        if request.sid not in self.sim.services.unresponsive:
+            return False, operations.probe(request)
+
+        def finish() -> None:
+            try:
+                answer = operations.probe(request)
+            except ServiceError:
+                self.sim.finish(process, undetermined_outcome(process.machine.job))
+            else:
+                self.sim.answer(process, answer)
+
+        self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
+        return ANSWER_LATER
+
+    def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
+        def unlock() -> bool:
+            if process.machine.job.purpose is not Purpose.SHUTDOWN:
+                self.sim.checker.on_service_action(process.node, request.sid, "unlock")
+            return self._get_operations(process).unlock(request)
+
+        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
+
+    def _start(self, process: SimProcess, request: Start) -> tuple[bool, Any]:
+        def start() -> None:
+            self.sim.checker.on_service_action(process.node, request.sid, "start")
+            if isinstance(request, RestartMembers):
+                self._get_operations(process).restart_parts(request)
+            else:
+                self._get_operations(process).start(request)
+                process.node.instances[request.sid] = name_instance(request.sid, request.config)
+            if request.sid in process.node.running:
+                process.node.copies.discard(request.sid)  # it is the legitimate instance now
+                self.sim.log(process, f"STARTS {request.sid}")
+                self.sim.checker.on_service_running(process.node, request.sid)
+
+        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), start)
+
+    def _stop(self, process: SimProcess, request: Stop) -> tuple[bool, Any]:
+        def stop() -> bool:
+            if process.machine.job.purpose is not Purpose.SHUTDOWN:
+                self.sim.checker.on_service_action(process.node, request.sid, "stop")
+            has_stopped = self._get_operations(process).stop(request)
+            if has_stopped:
+                self.sim.log(process, f"STOPS {request.sid}")
+            return has_stopped
+
+        process.root.health.prepare_stop(request.sid)  # a real stop begins with this, and takes its time afterwards
+        if request.sid not in process.node.running:
+            return False, stop()
+        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
+
+    def _move_away(self, worker: SimProcess, request: Migrate) -> bool:
+        """Move a service to another node."""
+        # Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole.
+        operations = self._get_operations(worker)
+        if not request.sid.startswith("group:"):
+            return operations.migrate(request)
+        if has_moved := self.sim.services.move(worker.node.name, request.sid):
+            operations.stop(Stop(request.sid, request.config, None))  # removes its records
+        return has_moved
+
+    def _migrate(self, process: SimProcess, request: Migrate) -> tuple[bool, Any]:
+        target = self.sim.nodes[request.target]
+        boot = target.boot_number
+
+        def move() -> bool:
+            reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
+            is_data_only = not request.live and request.sid not in process.node.running
+            may_be_down = is_data_only and (
+                self.sim.stops_cold_moves or request.sid in self.sim.services.with_local_data
+            )
+            if not reachable or not (may_be_down or request.sid in process.node.running):
+                return False
+            lacks_image = request.live and (target.name, request.sid) in self.sim.services.missing_images
+            if lacks_image or not self._move_away(process, request):
+                return False
+            self.sim.log(process, f"MOVES {request.sid} to {target.name}")
+            if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):
+                target.running.add(request.sid)
+                self.sim.checker.on_service_running(target, request.sid)
+            return True
+
+        if request.live and request.sid in self.sim.services.stalling:
+            self.sim.services.stalling.remove(request.sid)
+            self._await_cancellation(process)
+            return self._finish_later(process, STALL_S, lambda: False)
+        return self._finish_later(process, self._draw_duration_s(request.sid, 0.1, 2.0), move)
+
+    def _await_cancellation(self, worker: SimProcess) -> None:
+        """Let a stalled move fail as soon as it is cancelled. For any other move, a cancellation comes too late."""
+
+        def check() -> None:
+            if worker.machine.job.request_id in worker.root.machine.duties.cancelled_moves:
+                self._finish_later(worker, 0.0, lambda: False)
+            else:
+                self._await_cancellation(worker)
+
+        self.sim.schedule(1.0, lambda: check() if worker.alive and worker.number in worker.node.operations else None)

@@ -1,0 +1,545 @@
+"""A simulated node as the host of :mod:`hacore.core.operations`, with a driver that observes and changes its services.
+
+Only the machine is simulated. The order of the steps, the start records and all verdicts are those of a real node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from hacore.core.daemons import replica_runs
+from hacore.core.documents.checks import CheckResult
+from hacore.core.documents.node_reports import ReplicaReport, read_current, record_key
+from hacore.core.documents.schema import RESOURCES, STALE_LOCKS
+from hacore.core.errors import RefusedError
+from hacore.core.evidence import verdicts
+from hacore.core.evidence.health import HealthTracker, Monitor
+from hacore.core.evidence.observations import (
+    Leftover,
+    MainProcess,
+    Observations,
+    PackageActivity,
+    PendingWrites,
+    Processes,
+    Report,
+    Software,
+    Unit,
+    UnitLinks,
+    Units,
+    Unknown,
+)
+from hacore.core.evidence.side_effects import SideEffect
+from hacore.core.evidence.storage import Barriers, find_pending_writes
+from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_own_parts, list_relevant
+from hacore.core.operations.driver import (
+    Config,
+    Containment,
+    Lockable,
+    Migratable,
+    MoveFailedError,
+    Packaged,
+    Part,
+    Registered,
+    ServiceDriver,
+    ServiceError,
+    Starters,
+    StartRefusedError,
+)
+from hacore.core.operations.host import ServiceHost, StartRecords
+from hacore.core.protocol.durations import CallTimeout
+from hacore.core.protocol.requests import (
+    EXIT_NOTICE,
+    JSON,
+    Busy,
+    EmitEvent,
+    Outcome,
+    Request,
+    RequestGenerator,
+    ServiceDescription,
+    Start,
+    Transact,
+    ask,
+)
+from hacore.core.protocol.table import Table
+from hacore_lab.sim.cluster_state import list_parts, name_part
+from hacore_lab.sim.mirror import Mirror, Replica
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator_core import SimulatorCore
+
+
+def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
+    """Describe a simulated service. The ``device`` of a ``disk`` is replicated if its name begins with ``mirror:``."""
+    instance = name_instance(sid, config)
+    replicas = (instance,) if instance.startswith("mirror:") else ()
+    return ServiceDescription(
+        sid.startswith("vm:"), sid.startswith("disk:"), (sid, instance), (instance,), True, replicas
+    )
+
+
+def name_instance(sid: str, config: Mapping[str, JSON]) -> str:
+    """Return what must not run twice: the ``device`` of a service of type ``disk``, or else the service itself."""
+    return str(config.get("device", sid)) if sid.startswith("disk:") else sid
+
+
+def survives_migration(sid: str) -> bool:
+    """Whether the service keeps running if a migration is requested. A container is stopped first."""
+    return not sid.startswith(("ct:", "unit:"))
+
+
+MAX_STEP_S = 0.4
+"""The longest time between two steps of a device. In each step, a primary writes once."""
+NOTICE_PROBABILITY, RESYNC_PROBABILITY = 0.3, 0.1
+"""Per step: that a node notices the loss of the link; that a resynchronisation ends."""
+PROMOTION_TRIES = 10
+"""How often a start waits for a device that refuses the promotion."""
+
+Handler: TypeAlias = Callable[[SimProcess, Any], tuple[bool, Any]]
+
+
+@dataclass
+class _Client:
+    """Takes the place of a daemon in the process of a run: it has a connection to the store, and holds no lock."""
+
+    name: str
+    """That of the replicated data."""
+    call_timeout: CallTimeout
+
+
+class Replicas:
+    """The replicated devices of a cluster, and the runs of the replica table.
+
+    Each run is a process, so it shares the faults of the store and of its node. A claim can be paused and killed by
+    itself.
+    """
+
+    def __init__(self, sim: SimulatorCore, tables: Mapping[str, Table] | None) -> None:
+        self.sim, self._tables = sim, tables
+        self.mirrors: dict[str, Mirror] = {}
+        """By the name of the data. Without a mirror, only the record decides where a service may start."""
+        self._checks: dict[Replica, tuple[SimProcess, float]] = {}
+        """The last check of each replica, and when it began, without skipped time."""
+        self._refusals: dict[tuple[Node, str], str] = {}
+        """By node and data: why the table has refused the last start; "" if it has not."""
+        self.handlers: dict[type[Request[Any]], Handler] = {
+            replica_runs.InspectReplica: self._inspect,
+            replica_runs.RepeatClaim: self._repeat_claim,
+            replica_runs.AwaitRetry: self._await_retry,
+        }
+
+    def add_mirror(self, name: str, first: str, second: str) -> Mirror:
+        """Create a device with equal replicas on these two nodes."""
+        mirror = self.mirrors[name] = Mirror(name, self.sim.nodes[first], self.sim.nodes[second])
+        self._step(mirror)
+        return mirror
+
+    def find_problem(self) -> str:
+        """Return why the cluster has not converged; "" if all replicas are in sync, and are recorded as current."""
+        for name, mirror in self.mirrors.items():
+            current = read_current(self.sim.store.read((record_key(name),)), name)
+            if not mirror.is_in_sync or current != sorted(mirror.replicas):
+                sync = "in sync" if mirror.is_in_sync else "out of sync"
+                return f"{name} is {sync}, and its record names {current}"
+        return ""
+
+    # ------------------------------------------------------------------------------------------------------ devices
+
+    def _step(self, mirror: Mirror) -> None:
+        rng = self.sim.rng
+        mirror.update_link()
+        if mirror.is_connected and rng.random() < RESYNC_PROBABILITY:
+            mirror.resynchronise()
+        for replica in mirror.replicas.values():
+            if not mirror.is_connected and rng.random() < NOTICE_PROBABILITY:
+                replica.connected_boot = 0
+            if mirror.is_suspended(replica) and replica.claim is None:
+                self._request_claim(mirror, replica)
+            if mirror.is_primary(replica):
+                mirror.write(replica)
+            self._check_if_due(mirror, replica)
+        self.sim.checker.on_mirror_changed(mirror)
+        self.sim.schedule(rng.uniform(0, MAX_STEP_S), partial(self._step, mirror))
+
+    def _request_claim(self, mirror: Mirror, replica: Replica) -> None:
+        """Start a claim if the device needs one, and has none in progress."""
+
+        def claim() -> RequestGenerator[None]:
+            with suppress(RefusedError):
+                yield from replica_runs.claim(replica.node.name, mirror.name, self._tables)
+                if replica.claim is process:
+                    replica.is_alone = True
+
+        is_claiming = replica.claim is not None and replica.claim.alive
+        if replica.is_up_to_date and not (replica.sees_peer or replica.is_alone or is_claiming):
+            process = replica.claim = self._run(replica.node, mirror.name, claim(), None)
+
+    def _check_if_due(self, mirror: Mirror, replica: Replica) -> None:
+        lrm, now_s = replica.node.daemons.get("lrm"), self.sim.unskipped_s
+        if lrm is None or not lrm.machine.quorate:
+            return
+        last, began_s = self._checks.get(replica, (None, -self.sim.timing.monitor_s))
+        is_due = now_s >= began_s + self.sim.timing.monitor_s and not (last and last.alive)
+        if is_due and any(mirror.name in names for names in lrm.machine.duties.status.replicas.values()):
+            check = replica_runs.check(replica.node.name, mirror.name, self._tables)
+            self._checks[replica] = self._run(replica.node, mirror.name, check, lrm), now_s
+
+    def _run(self, node: Node, name: str, requests: RequestGenerator[Any], lrm: SimProcess | None) -> SimProcess:
+        client = _Client(name, CallTimeout(self.sim.timing))
+        process = SimProcess(self.sim.next_number(), "replica", node, client, lrm, requests)
+        node.replica_runs.append(process)
+        self.sim.schedule(self.sim.rng.uniform(0, 0.02), partial(self.sim.answer, process, None))
+        return process
+
+    def _inspect(self, run: SimProcess, _: replica_runs.InspectReplica) -> tuple[bool, ReplicaReport]:
+        mirror = self.mirrors[run.machine.name]
+        return False, mirror.report(mirror.replicas[run.node.name])
+
+    def _repeat_claim(self, run: SimProcess, _: replica_runs.RepeatClaim) -> tuple[bool, None]:
+        mirror = self.mirrors[run.machine.name]
+        self._request_claim(mirror, mirror.replicas[run.node.name])
+        return False, None
+
+    def _await_retry(self, run: SimProcess, request: replica_runs.AwaitRetry) -> tuple[bool, None]:
+        self.sim.schedule(request.duration_s, partial(self.sim.answer, run, None))
+        return True, None
+
+    # ------------------------------------------------------------------------------------------------------- starts
+
+    def prepare_start(self, start: Handler, worker: SimProcess, request: Start) -> tuple[bool, Any]:
+        """Run the table for the service's replicated data, and wait for its device. Then ``start`` answers, later."""
+        names = describe_service(request.sid, request.config).replicas
+        if not names:
+            return start(worker, request)
+        [name] = names
+
+        def prepare() -> RequestGenerator[None]:
+            refusal = ""
+            try:
+                yield from replica_runs.require_current(worker.node.name, name, self._tables)
+            except RefusedError as problem:
+                refusal = f"{request.sid}: {problem}"
+            else:
+                yield from self._await_device(worker, name)
+            if worker.alive:
+                self._refusals[worker.node, name] = refusal
+                start(worker, request)
+
+        self._run(worker.node, name, prepare(), worker.root)
+        return True, None
+
+    def _await_device(self, worker: SimProcess, name: str) -> RequestGenerator[None]:
+        mirror = self.mirrors.get(name)
+        if mirror is None or (replica := mirror.replicas.get(worker.node.name)) is None:
+            return
+        for _ in range(PROMOTION_TRIES):
+            if not worker.alive or mirror.can_promote(replica):
+                return
+            self._request_claim(mirror, replica)
+            yield from ask(replica_runs.AwaitRetry(replica_runs.RETRY_S, "the device refuses the promotion"))
+
+    def promote(self, node: Node, sid: str, config: Mapping[str, JSON]) -> str:
+        """Promote the service's data at the moment of its start. Returns why the table or the device refuses, or ""."""
+        for name in describe_service(sid, config).replicas:
+            if refusal := self._refusals[node, name]:
+                return refusal
+            if mirror := self.mirrors.get(name):
+                replica = mirror.replicas.get(node.name)
+                if replica is None or not mirror.can_promote(replica):
+                    return f"the device refuses to promote {name} on {node.name}"
+                self.sim.checker.on_promotion(mirror, replica)
+        return ""
+
+
+_NO_HOME = Path()
+_NO_STARTERS = Starters((), ())
+_RUNS = (MainProcess(is_alive=True),)
+_HAS_ENDED = (Processes(""),)
+_NO_ANSWER = (Unknown("its manager does not answer"),)
+
+# A ``unit`` is an empty, disabled wrapper around an instance, like Debian's PostgreSQL. The instance has a socket.
+_WRAPPER, _INSTANCE, _SOCKET = "server.service", "server@1.service", "server@1.socket"
+_LINKS = {
+    _WRAPPER: UnitLinks(consists_of=(_INSTANCE,), pulls_in=(_INSTANCE,)),
+    _INSTANCE: UnitLinks(part_of=(_WRAPPER,), triggered_by=(_SOCKET,)),
+    _SOCKET: UnitLinks(),
+}
+_START_LINKS = {_WRAPPER: StartLinks(), _INSTANCE: StartLinks(started_by=(_WRAPPER, _SOCKET)), _SOCKET: StartLinks()}
+_ENDED_UNITS = {name: Unit(name, "inactive", links=links) for name, links in _LINKS.items()}
+_RUNNING_UNITS = {
+    _WRAPPER: replace(_ENDED_UNITS[_WRAPPER], state="active", type="oneshot"),
+    _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], state="active", pids=frozenset({1}), main_pid=1, is_main_alive=True),
+    _SOCKET: replace(_ENDED_UNITS[_SOCKET], state="active"),
+}
+_CRASHED_UNITS = {**_RUNNING_UNITS, _INSTANCE: replace(_ENDED_UNITS[_INSTANCE], state="failed")}
+
+_IDLE_JOB = Unit("job.service", "inactive", type="oneshot")
+_RUNNING_JOB = replace(_IDLE_JOB, state="activating", has_job=True, pids=frozenset({1}))
+_JOB_PHASES = (_IDLE_JOB, _RUNNING_JOB, replace(_IDLE_JOB, state="failed"))
+"""The job of an active timer is in each of these for one second."""
+
+
+def _observe_timer(state: str, job: Unit) -> Observations:
+    timer = Unit("job.timer", state, links=UnitLinks(jobs=(job.name,)))
+    parts = list_own_parts(timer.name, {timer.name: timer.links, job.name: job.links})
+    return (Units([unit for unit in (timer, job) if unit.name in parts]),)
+
+
+def _find_service(sid: str, config: Config) -> str:
+    """Return the group of a part, or else the service itself. All groups have parts with the same ids."""
+    return str(config.get("part_of", sid))
+
+
+def _report_remains(remains: Iterable[SideEffect]) -> Observations:
+    """Return the observations of a service whose own processes have ended."""
+    return (*_HAS_ENDED, *(Leftover(f"it has left {found}") for found in sorted(remains)))
+
+
+class SimulatedDriver(Lockable, Migratable, Packaged):
+    """The driver of all types."""
+
+    def __init__(self, sim: SimulatorCore, node: Node) -> None:
+        super().__init__(_NO_HOME, node.name)
+        self._sim, self._services, self._machine = sim, sim.services, node
+        self._engine = node.engine
+
+    stop_timeout_s = 0.0
+
+    @staticmethod
+    def validate(sid: str, config: Config) -> None:
+        """Accept every configuration."""
+
+    @staticmethod
+    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+        return [*describe_service(sid, config).uses]
+
+    def list_probed_names(self, sid: str, config: Config) -> list[str]:
+        return [name_part(_find_service(sid, config), sid)]
+
+    @staticmethod
+    def can_continue_elsewhere(sid: str, config: Config) -> bool:
+        return False
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        detected = self._services.uncontained - self._services.undetectable
+        return Containment(_find_service(sid, config) not in detected, "it would survive a kill")
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        if not sid.startswith("unit:"):
+            return _NO_STARTERS
+        parts = list_own_parts(_WRAPPER, _LINKS)
+        advice = find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
+        return Starters((), advice.found, commands=advice.commands)
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        service = _find_service(sid, config)
+        if service in self._services.unresponsive:
+            return _NO_ANSWER
+        if self._services.is_hidden(self.node, service):
+            if self._engine.has_container(service):
+                return _report_remains(self._engine.find_remains(service))
+            return (Report("stopped"),)
+        return self._observe_processes(service, sid)
+
+    def _observe_processes(self, service: str, part: str) -> Observations:
+        is_running = part in self._services.running_parts(self.node, service)
+        if not part.startswith("unit:"):
+            return _RUNS if is_running else _HAS_ENDED
+        if is_timer(part):
+            if is_running and (self.node, service) not in self._services.stopped_timers:
+                return _observe_timer("active", _JOB_PHASES[int(self._sim.unskipped_s) % len(_JOB_PHASES)])
+            return _observe_timer("inactive", _RUNNING_JOB if is_running else _IDLE_JOB)
+        has_crashed = service in self._services.empty_wrappers[self.node]
+        units = _RUNNING_UNITS if is_running else _CRASHED_UNITS if has_crashed else _ENDED_UNITS
+        return (Units([units[name] for name in list_own_parts(_WRAPPER, _LINKS)]),)
+
+    def start(self, sid: str, config: Config) -> None:
+        service = _find_service(sid, config)
+        was_running = self._services.is_running(self.node, service)
+        self._services.driver_calls["start", self.node, service, sid] += 1
+        self._services.start(self.node, service, sid)
+        if not was_running:
+            self._engine.record_start(service)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        service = _find_service(sid, config)
+        if self._services.is_hidden(self.node, service):
+            if not self._engine.has_container(service):
+                return _NO_ANSWER
+            if remains := self._engine.find_remains_of_kill(service):
+                return _report_remains(remains)
+            self._machine.survivors.add(service)  # hacore has overlooked its container
+        self._services.driver_calls["stop", self.node, service, sid] += 1
+        self._services.stop(self.node, service, sid)
+        return self._observe_processes(service, sid)
+
+    def kill(self, sid: str, config: Config) -> Observations:
+        return (*self.stop(sid, config, None), *self.observe(sid, config))
+
+    def observe_software(self, sid: str, config: Config) -> Software:
+        return Software((_find_service(sid, config),))
+
+    def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
+        return self._services.find_lock(_find_service(sid, config)) if self._sim.finds_locks else None
+
+    def abort_operation(self, sid: str, config: Config) -> None:
+        """Abort the operation, which removes its lock."""
+        service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
+        if self._services.is_locked(service):
+            self._sim.commit(
+                None, Transact({}, {RESOURCES: {**resources, service: {**resources[service], "lock": ""}}})
+            )
+
+    def remove_lock(self, sid: str, config: Config) -> None:
+        if (busy := self._services.find_lock(_find_service(sid, config))) and busy.operation not in STALE_LOCKS:
+            raise ServiceError(f"{sid}: its lock is not known to be stale")
+        self.abort_operation(sid, config)
+
+    def has_local_data(self, sid: str, config: Config) -> bool:
+        if sid in self._services.pinned:
+            raise MoveFailedError(f"{sid}: its data cannot be moved")
+        return self._sim.finds_locks and sid in self._services.with_local_data
+
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        return self._services.move(self.node, sid)
+
+
+class GuestDriver(SimulatedDriver, Registered):
+    """The type ``guest``, which can be started only on the node with which it is registered."""
+
+    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+        def read_status(name: str) -> str | None:
+            owner = self._sim.nodes[name]
+            if not (owner.powered and self._machine.can_reach(owner)):
+                return None
+            return "running" if sid in owner.running else "stopped"
+
+        return verdicts.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
+
+    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        if holder := self.find_holder(sid, config, released_by):
+            raise ServiceError(f"{sid}: it may run on {holder}")
+        self._services.owners[sid] = self.node
+
+
+class CopyDriver(SimulatedDriver):
+    """Also observes what something else has started on the node, and stops only that."""
+
+    def _observe_processes(self, service: str, part: str) -> Observations:
+        return _RUNS if service in self._machine.copies else super()._observe_processes(service, part)
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+        if (service := _find_service(sid, config)) not in self._services.stuck:
+            self._machine.copies.discard(service)
+        return self._observe_processes(service, sid)
+
+
+class _Records(StartRecords):
+    def __init__(self, sim: SimulatorCore, node: str) -> None:
+        self._configs, self._parts = sim.services.started[node], sim.services.started_parts[node]
+
+    def read(self, sid: str) -> Config | None:
+        return self._configs.get(sid)
+
+    def write(self, sid: str, config: Config) -> None:
+        self._configs[sid] = config
+
+    def remove(self, sid: str) -> None:
+        self._configs.pop(sid, None)
+
+    def is_saved(self, sid: str) -> bool:
+        return True
+
+    def locate(self, sid: str) -> str:
+        return f"the record of {sid}"
+
+    def list_sids(self) -> list[str]:
+        return [*self._configs]
+
+    def is_part_started(self, part: Part) -> bool:
+        return (_find_service(*part), part.sid) in self._parts
+
+    def write_part(self, part: Part) -> None:
+        self._parts.add((_find_service(*part), part.sid))
+
+    def remove_part(self, part: Part) -> None:
+        self._parts.discard((_find_service(*part), part.sid))
+
+
+class SimulatedHost(ServiceHost):
+    """A simulated node. Its operations take no time, because the handler of each request has waited for them."""
+
+    def __init__(
+        self, sim: SimulatorCore, replicas: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver
+    ) -> None:
+        self._sim, self._node, self._driver = sim, node, driver(sim, node)
+        self._replicas = replicas
+        self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
+        self.started = _Records(sim, node.name)
+
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        if (parts := list_parts(sid)) == (sid,):
+            return [Part(sid, config)]
+        return [Part(part, {"part_of": sid}) for part in parts]
+
+    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
+        return self._driver.list_exclusive_uses(sid, config)
+
+    def get_driver(self, sid: str) -> ServiceDriver:
+        return self._guests if sid.startswith("guest:") else self._driver
+
+    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+        # The barriers after a kill miss each write, as real ones may. So only the choice of a reset protects the data.
+        is_held = sid in self._node.pending_writes and not is_urgent
+        barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
+        return find_pending_writes(barriers) or [PendingWrites("")]
+
+    def observe_packages(self, sid: str) -> PackageActivity | None:
+        unfinished = [package for node, package in self._sim.services.upgrades if node == self._node.name]
+        return PackageActivity(unfinished) if unfinished else None
+
+    def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
+        """Return the same names, because each service has one program and one package, both named after it."""
+        return frozenset(files)
+
+    def require_current(self, parts: Iterable[Part]) -> None:
+        for part in parts:
+            if refusal := self._replicas.promote(self._node, *part):
+                raise StartRefusedError(refusal)
+
+    def read_clock_s(self) -> float:
+        return self._sim.read_clock(self._node)
+
+    def pause(self, duration_s: float) -> None:
+        """Continue at once."""
+
+    def emit(self, event: EmitEvent) -> None:
+        """Discard the event, because the simulator logs its own view of each start and stop."""
+
+    def report_problem(self, sid: str, problem: Exception) -> None:
+        """Discard the problem, because the simulator has logged its cause."""
+
+
+PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
+
+
+def track_health(sim: SimulatorCore, lrm: SimProcess) -> HealthTracker:
+    """Return the tracker for a new LRM."""
+
+    def begin(monitor: Monitor) -> None:
+        result = PASSED if sim.services.answers(lrm.node.name, monitor.sid, monitor.part) else TIMED_OUT
+        sim.schedule(0.01 if result is PASSED else monitor.counter.check.timeout_s, partial(end, monitor, result))
+
+    def end(monitor: Monitor, result: CheckResult) -> None:
+        if not lrm.alive or tracker.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
+            return
+        if not lrm.paused and monitor.record(result, sim.read_clock(lrm.node)):
+            lrm.outcomes.append(Outcome("", monitor.sid, EXIT_NOTICE, health=tracker.report(monitor.sid)))
+            sim.wake(lrm)
+        sim.schedule(monitor.counter.interval_s(sim.read_clock(lrm.node)), partial(begin, monitor))
+
+    tracker = HealthTracker(begin)
+    return tracker

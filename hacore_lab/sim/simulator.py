@@ -1,0 +1,540 @@
+"""Run the real daemons deterministically, in simulated time on simulated hardware, scheduled from a seed.
+
+What is simulated:
+
+- *Time* advances from event to event. Each node's clock starts anywhere at each boot, and drifts by up to ``drift``.
+- *The store* is linearizable. A call takes a random time each way. The calls of a disconnected node answer Unavailable
+  after ``call_timeout_s``; a pending transaction may have happened, may happen seconds later, or never.
+- *Peers* exchange messages directly. A message on a broken link arrives seconds later, or never.
+- *Processes* are generators of requests. Before any request a process may be delayed, paused (SIGSTOP) or killed; what
+  it had requested before continues without it (a command that starts a service, a pending transaction).
+- *The hardware watchdog* resets its node ``hardware_s`` after it was last fed. If the multiplexer is killed, the next
+  one continues with the hardware and its clients.
+- *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
+- *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore_lab.sim.mirror`.
+- *A pair* also has members of the store, and takeover daemons: :mod:`hacore_lab.sim.pair_simulator`.
+
+:class:`hacore_lab.sim.state_checker.SafetyChecker` checks the safety properties after each event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from functools import cache, partial
+from typing import Any, Protocol
+
+from hacore.core.daemons.base import use_table_stepper
+from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.daemons.worker import Worker
+from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.core.evidence.health import find_detection_s
+from hacore.core.manager.commands import end_shutdown
+from hacore.core.manager.node_lifecycle import TimingChange, timing_key
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.core.protocol.requests import (
+    EXIT_NOTICE,
+    JSON,
+    STATE_DISK,
+    Committed,
+    Conflict,
+    Job,
+    Outcome,
+    Problem,
+    Request,
+    Sleep,
+    Transact,
+)
+from hacore.core.protocol.table import Table
+from hacore_lab.sim.node_links import Clones
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.request_handlers import RequestHandler
+from hacore_lab.sim.simulated_host import Replicas, track_health
+from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.state_checker import SafetyChecker
+
+RESTART_DELAY_S = 1.0
+"""A daemon that was killed is started again after this time."""
+MUX_RESTART_DELAY_S = 0.5
+"""The same for a multiplexer, which starts with real-time priority."""
+RELOAD_POLL_S = 0.5
+SHUTDOWN_TIMEOUT_S = 60.0
+"""A node that has not shut down after this time is powered off."""
+
+
+@cache
+def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
+    return any(key.startswith(wake_on) for key in keys)
+
+
+class ProcessObserver(Protocol):
+    """Is called with everything that a trace records."""
+
+    def on_daemon_started(self, process: SimProcess) -> None: ...
+
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None: ...
+
+    def on_node_off(self, node: Node, reason: str) -> None: ...
+
+
+class Simulator(SimulatorCore):
+    """Nodes, store and clock; the same arguments give the same run, event by event."""
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        nodes: int | Iterable[str] = 3,
+        timing: Timing | None = None,
+        tables: Mapping[str, Table] | None = None,
+        crm: type[Crm] = Crm,
+        lrm: type[Lrm] = Lrm,
+        mux: type[WatchdogMux] = WatchdogMux,
+        worker: type[Worker] = Worker,
+        stops_cold_moves: bool = False,
+        finds_locks: bool = True,
+        expires_locks: bool = False,
+        resets_on_any_fault: bool = False,
+    ) -> None:
+        """``stops_cold_moves``: a move that is not requested to be live stops the service, which may also be down.
+        ``finds_locks``: a probe reports the lock of a service, and whether its data is local.
+        ``expires_locks``: the store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a
+        failed call to the store or one killed daemon justifies a reset.
+        """
+        names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
+        super().__init__(seed, names, timing or Timing())
+        self.timings = dict.fromkeys(self.nodes, self.timing)
+        """By node: the timing of its daemons. ``timing`` is the slowest that any node has had."""
+        self._target_timing: Timing | None = None
+        self.daemon_factories: dict[str, Callable[[str], Any]] = {
+            "mux": lambda node: mux(self.timings[node], self.nodes[node].saved_deadlines),
+            "crm": lambda node: crm(node, self.timings[node], tables),
+            "lrm": lambda node: lrm(node, self.timings[node], tables),
+        }
+        self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
+        self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda _, __: None
+        """Called before each request of a process; may pause or kill it."""
+        self.observers: list[ProcessObserver] = []
+        self.max_off_time_s = 0.0
+        """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
+        self.required_settings: dict[str, JSON] = {}
+        """The settings that an operator must keep."""
+        self.ends_slow_shutdowns = True
+        """Whether an operator powers off a node whose shutdown does not end."""
+        self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
+        self.finds_locks, self.resets_on_any_fault = finds_locks, resets_on_any_fault
+        self.checker: SafetyChecker = SafetyChecker(self)
+        self.replicas = Replicas(self, tables)
+        self.handler = RequestHandler(self, self.replicas)
+        self.clones = Clones(self)
+
+    # -------------------------------------------------------------------------------------------- nodes and daemons
+
+    def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
+        """Create a cluster with these services (service -> node) and settings, and boot all nodes."""
+        self.write(MEMBERS, list(self.nodes))
+        self.write(SETTINGS, settings)
+        self.write(RESOURCES, {sid: {"node": node} for sid, node in services.items()})
+        for name in self.nodes:
+            self.boot(name)
+
+    def boot(self, name: str) -> None:
+        node = self.nodes[name]
+        if node.powered or node.is_defective:
+            return
+        drift = self.timing.drift * 0.99
+        node.powered, node.boot_number, node.shutdown_kind = True, node.boot_number + 1, ""
+        node.clock_rate = 1 + self.rng.uniform(-drift, drift)
+        node.clock_offset_s = self.rng.uniform(0, 1000) - node.clock_rate * self.now
+        node.disabled_daemons.clear()
+        self.log(name, f"boot {node.boot_number}")
+        self.clones.boot_original(node, partial(self._start_daemons, node))
+
+    def _start_daemons(self, node: Node) -> None:
+        if request := end_shutdown(self.store.read((STATUS, COMMANDS))):
+            self.commit(None, request)
+        self._choose_timing(node)
+        self._start_missing(node)
+
+    def _start_missing(self, node: Node) -> None:
+        node.is_reloading = False
+        for kind in self.daemon_factories:
+            if kind not in node.daemons:
+                self.start(node, kind)
+
+    def start(self, node: Node, kind: str) -> None:
+        process = SimProcess(self.next_number(), kind, node, use_table_stepper(self.daemon_factories[kind](node.name)))
+        node.daemons[kind] = process
+        for observer in self.observers:
+            observer.on_daemon_started(process)
+        if kind == "mux":
+            self.handler.hand_over_clients(process)
+        elif kind == "lrm":
+            process.health = track_health(self, process)
+        self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
+        self.schedule(self.rng.uniform(0, 0.2), lambda: self._start_round(process))
+
+    def power_off(self, name: str, reason: str) -> None:
+        """End everything on the node at once."""
+        node = self.nodes[name]
+        if not node.powered:
+            return
+        self.log(name, f"off: {reason}")
+        for observer in self.observers:
+            observer.on_node_off(node, reason)
+        node.powered = node.armed = False
+        node.opened_by = None
+        node.saved_deadlines.clear()
+        for process in (*node.daemons.values(), *node.workers, *node.replica_runs):
+            process.alive = False
+        for kind in node.daemons:
+            self.log_event(f"{name}/{kind}", "daemon_killed", {})
+        node.daemons.clear()
+        node.workers.clear()
+        node.replica_runs.clear()
+        node.operations.clear()
+        node.pending_writes.clear()
+        node.survivors.clear()
+        node.reset_reasons = ()
+        node.hanging &= {STATE_DISK}
+        self.services.end_all(name)
+        node.copies, node.autostart = node.autostart, set()
+
+    def pause(self, process: SimProcess, duration_s: float) -> None:
+        """Send SIGSTOP to a process, and SIGCONT later."""
+        if process.paused or not process.alive:
+            return
+        self.log(process, f"PAUSED for {duration_s:.2f} s")
+        if process.kind in {"lrm", "mux"}:
+            self.disturb(process.node, duration_s)
+        process.paused = True
+        self.schedule(duration_s, lambda: self.resume(process))
+
+    def resume(self, process: SimProcess) -> None:
+        if not process.paused or not process.alive:
+            return
+        self.log(process, "RESUMED")
+        process.paused = False
+        threads = [each for each in (*process.node.workers, *process.node.replica_runs) if each.parent is process]
+        for each in [process, *threads]:
+            next_step, each.next_step = each.next_step, None
+            if next_step:
+                self.schedule(0.0, partial(self.proceed, each, next_step))
+
+    def kill(self, process: SimProcess) -> None:
+        """Send SIGKILL to a process. The init system restarts a daemon."""
+        if not process.alive:
+            return
+        self.log(process, "KILLED")
+        if process.kind == "replica":
+            self.finish(process, None)
+            return
+        self.log_event(process.actor, "daemon_killed", {})
+        if process.kind != "crm":
+            process.node.kills_s.append(self.now)
+        if process.node.opened_by is process and not process.node.saved_deadlines:
+            self.disturb(process.node)  # the next multiplexer finds nothing with which it could continue
+        self._remove_process(process)
+        self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
+
+    def _restart_later(self, process: SimProcess, delay_s: float) -> None:
+        """Let the init system restart a daemon, unless the node is shutting down or the daemon runs again."""
+        node, boot = process.node, process.node.boot_number
+
+        def restart() -> None:
+            if node.is_reloading and process.kind != "mux" and "lrm" not in node.daemons:
+                return
+            if (
+                node.powered
+                and node.boot_number == boot
+                and not node.shutdown_kind
+                and process.kind not in node.disabled_daemons | node.daemons.keys()
+            ):
+                self.start(node, process.kind)
+
+        if node.shutdown_kind:
+            if process.kind == "lrm" and not (process.machine.is_finished and process.machine.is_shutting_down):
+                self.start(node, "lrm")
+            self._shut_down_next(node)
+        else:
+            self.schedule(delay_s, restart)
+
+    def _remove_process(self, process: SimProcess) -> None:
+        """Remove a process that has ended, with its workers and connections."""
+        process.alive = False
+        process.node.daemons.pop(process.kind, None)
+        for worker in process.node.workers:
+            worker.alive = worker.alive and worker.parent is not process
+        process.node.workers = [worker for worker in process.node.workers if worker.alive]
+        for run in [run for run in process.node.replica_runs if run.parent is process]:
+            self.finish(run, None)
+        self.handler.close_connections(process)
+
+    def cut(self, name: str) -> None:
+        self.log(name, "CUT")
+        self.nodes[name].cut_off = True
+
+    def heal(self, name: str) -> None:
+        self.log(name, "HEALED")
+        self.nodes[name].cut_off = False
+
+    def shut_down(self, name: str, how: str) -> None:
+        """Shut down (``shutdown``) or reboot (``reboot``) a node: first its LRM, then its CRM, then its power."""
+        node = self.nodes[name]
+        if node.powered and not node.shutdown_kind:
+            self.log(name, how)
+            node.shutdown_kind, boot = how, node.boot_number
+            if node.daemons and "lrm" not in node.daemons:  # services may be frozen
+                self.start(node, "lrm")
+            self._shut_down_next(node)
+
+            def force_off() -> None:
+                if node.boot_number == boot and node.powered:
+                    self.power_off(name, "does not shut down")
+                    self.power_on_later(name)
+
+            if self.ends_slow_shutdowns:
+                self.schedule(SHUTDOWN_TIMEOUT_S, force_off)
+
+    def _shut_down_next(self, node: Node) -> None:
+        for kind in ("lrm", "crm"):
+            if kind in node.daemons:
+                self.send_signal(node, kind, node.shutdown_kind)
+                return
+        mux = node.daemons.get("mux")
+        if mux is None or not mux.machine.deadlines:
+            how = node.shutdown_kind
+            self.power_off(node.name, how)
+            if how == "reboot":
+                self.schedule(self.boot_s, lambda: self.boot(node.name))
+            else:
+                self.power_on_later(node.name)
+
+    def power_on_later(self, name: str) -> None:
+        """Power on the node after a random time of up to ``max_off_time_s``; 0: never."""
+        if self.max_off_time_s:
+            self.schedule(self.rng.uniform(0, self.max_off_time_s), lambda: self.boot(name))
+
+    def disable_daemon(self, name: str, kind: str) -> None:
+        """Stop a daemon, and do not restart it."""
+        self.nodes[name].disabled_daemons.add(kind)
+        self.send_signal(self.nodes[name], kind, "shutdown")
+
+    def enable_daemon(self, name: str, kind: str) -> None:
+        """Start a daemon that was stopped."""
+        node = self.nodes[name]
+        node.disabled_daemons.discard(kind)
+        if node.powered and kind not in node.daemons:
+            self.start(node, kind)
+
+    def send_signal(self, node: Node, kind: str, signal: str) -> None:
+        """Request ``restart``, ``shutdown`` or ``reboot`` from a daemon."""
+        if process := node.daemons.get(kind):
+            self.log(process, f"receives the signal {signal}")
+            process.signals.add(signal)
+            self.wake(process)
+
+    def notify_exit(self, node: Node, sid: str) -> None:
+        """Give the node's LRM a notice that the service may have ended."""
+        if lrm := node.daemons.get("lrm"):
+            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health=lrm.health.report(sid)))
+            self.wake(lrm)
+
+    # ------------------------------------------------------------------------------------------ reloads and timings
+
+    def reload(self, node: Node) -> None:
+        """Restart all daemons of a node, as its main process does for an update or a new timing."""
+        if (lrm := node.daemons.get("lrm")) and not (node.is_reloading or node.shutdown_kind):
+            node.is_reloading = True
+            self.send_signal(node, "lrm", "restart")
+            self._continue_reload(lrm, node.boot_number)
+
+    def _continue_reload(self, lrm: SimProcess, boot: int) -> None:
+        node = lrm.node
+        if not node.powered or node.boot_number != boot or node.shutdown_kind:
+            return
+        if not lrm.alive and (node.armed or not lrm.machine.is_finished):  # it has not released its node
+            self._start_missing(node)
+        elif node.daemons.keys() == {"mux"} and self.can_reach_store(node):
+            self._remove_process(node.daemons["mux"])
+            self._choose_timing(node)
+            self._start_missing(node)
+        else:
+            if not lrm.alive:
+                self.send_signal(node, "crm", "restart")
+            self.schedule(RELOAD_POLL_S, partial(self._continue_reload, lrm, boot))
+
+    def change_timing(self, timing: Timing) -> None:
+        """Configure another timing, to which the nodes change one by one. Its calls and hardware must be the same."""
+        if self._target_timing is None:
+            self.commit(None, Transact({}, {timing_key(name): self.timing.settings() for name in self.nodes}))
+            self.schedule(0.0, self._follow_timing)
+        self._target_timing = timing
+        self.write(SETTINGS, self.store[SETTINGS].value | {"timing": timing.settings()})
+
+    def list_outdated_timings(self) -> list[str]:
+        """Return the nodes that do not use the configured timing yet."""
+        return [name for name, timing in self.timings.items() if self._target_timing not in (None, timing)]
+
+    def _follow_timing(self) -> None:
+        for name in self.list_outdated_timings():
+            node = self.nodes[name]
+            can_read = "crm" in node.daemons and self.can_reach_store(node)
+            if can_read and TimingChange(self.store.read(("",))).is_restart_due(name):
+                self.reload(node)
+        self.schedule(self.timing.round_s, self._follow_timing)
+
+    def _choose_timing(self, node: Node) -> None:
+        if self._target_timing:
+            timing = self.timings[node.name] = TimingChange(self.store.read(("",))).next_timing(node.name)
+            self.write(timing_key(node.name), timing.settings())
+            self.timing = max(self.timing, timing, key=lambda it: it.failover_with_master_s)
+
+    # --------------------------------------------------------------------------------------------------- processes
+
+    def _start_round(self, process: SimProcess) -> None:
+        if process.alive and process.kind == "lrm" and process.generator is None and not process.node.can_start_lrm:
+            self.disturb(process.node)  # it takes over no deadline
+            self.schedule(RESTART_DELAY_S, lambda: self._start_round(process))
+        elif process.alive:
+            process.sleep = None
+            process.generator = process.machine.run_round()
+            self.proceed(process, lambda: self._send(process, None))
+
+    def spawn(self, lrm: SimProcess, job: Job) -> None:
+        self.checker.on_worker_spawned(lrm, job)
+        process = SimProcess(
+            self.next_number(), "worker", lrm.node, use_table_stepper(self.make_worker(lrm.node.name, job)), lrm
+        )
+        process.generator = process.machine.work()
+        lrm.node.workers.append(process)
+        self.schedule(self.rng.uniform(0, 0.02), lambda: self.proceed(process, lambda: self._send(process, None)))
+
+    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
+        """Take the next step of a process, immediately or when it is resumed."""
+        root = process.root
+        if process.alive and root.alive:
+            if root.paused:
+                process.next_step = step
+            else:
+                step()
+
+    def answer(self, process: SimProcess, answer: Any) -> None:
+        self.proceed(process, partial(self._send, process, answer))
+
+    def _send(self, process: SimProcess, answer: Any) -> None:
+        """Send an answer to a process, and handle its requests until one has to wait for its answer."""
+        assert process.generator is not None
+        send, handle, root = process.generator.send, self.handler.handle, process.root
+        while True:
+            if process.request is not None:
+                for observer in self.observers:
+                    observer.on_answer(process, process.request, answer)
+            try:
+                request = process.request = send(answer)
+            except StopIteration as end:
+                process.request = None
+                self.finish(process, end.value)
+                return
+            self.before_request(process, request)
+            if not process.alive or not root.alive:
+                return
+            if root.paused:
+                process.next_step = partial(self._handle, process, request)
+                return
+            is_pending, answer = handle(process, request)
+            if is_pending:
+                return
+
+    def _handle(self, process: SimProcess, request: Request[Any]) -> None:
+        is_pending, answer = self.handler.handle(process, request)
+        if not is_pending:
+            self._send(process, answer)
+
+    def finish(self, process: SimProcess, result: Any) -> None:
+        if process.kind == "worker":
+            process.alive = False
+            process.node.workers.remove(process)
+            lrm = process.root
+            if process.machine.state == "unknown":
+                result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
+            if (job := process.machine.job).checks or lrm.health.report(job.sid):
+                result = replace(result, health=lrm.health.report(job.sid), detection_s=find_detection_s(job))
+            if process.operations:
+                result = process.operations.add_holder(result)
+            lrm.outcomes.append(result)
+            self.checker.on_outcome(lrm, result)
+            if lrm.sleep and lrm.sleep.is_ended_by(result):
+                self.wake(lrm)
+        elif process.kind == "replica":
+            process.alive = False
+            process.node.replica_runs.remove(process)
+        elif process.kind == "mux":
+            if not process.machine.is_finished:
+                self._start_round(process)
+        elif result is None:
+            self.log(process, "exits")
+            self.log_event(process.actor, "daemon_exit", {})
+            self._remove_process(process)
+            self._restart_later(process, self.rng.uniform(0.1, 5.0))
+        else:
+            self._sleep(process, result)
+
+    def _sleep(self, process: SimProcess, sleep: Sleep) -> None:
+        process.sleep = sleep
+        if process.health.monitors:
+            process.health.retain(process.machine.duties.monitored_services)
+        delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
+        self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
+        if process.kind == "crm" and process.lease_messages:
+            self.wake(process)
+        if not self.can_reach_store(process.node):
+            return
+        for key, document in self.store.documents.items():
+            if document.revision > sleep.since and key.startswith(sleep.wake_on):
+                self.wake(process)
+                return
+
+    def wake(self, process: SimProcess) -> None:
+        """End a process's sleep after a random delay of up to 0.05 s."""
+        if (sleep := process.sleep) is not None:
+            self.schedule(self.rng.uniform(0, 0.05), lambda: self._wake_if(process, sleep))
+
+    def _wake_if(self, process: SimProcess, sleep: Sleep) -> None:
+        if process.sleep is sleep and process.alive:
+            process.sleep = None
+            self.proceed(process, lambda: self._start_round(process))
+
+    # ------------------------------------------------------------------------------------------------------- store
+
+    def find_store_problem(self) -> str:
+        """Return why the members of the store have not converged, or "". Only a pair has simulated members."""
+        return ""
+
+    def describe_store(self) -> object:
+        """Return the part of their state that does not change while the cluster is idle."""
+        return None
+
+    def write(self, key: str, value: JSON) -> None:
+        """Write a document as an operator."""
+        self.commit(None, Transact({}, {key: value}))
+
+    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
+        """Apply a transaction to the store. ``process`` is None for an operator's."""
+        before = self.store[MANAGER_LOCK_KEY].value
+        answer = self.store.transact(request.checks, request.writes)
+        if isinstance(answer, Committed):
+            self.checker.on_commit(process, request.writes, before, token)
+            keys = tuple(request.writes)
+            for key in keys:
+                if self.expires_locks and key.startswith("lock/"):
+                    expire = partial(self.store.expire_lock, key, answer.revision)
+                    self.schedule(request.writes[key]["lifetime_s"], expire)
+            for node in self.nodes.values():
+                for each in node.daemons.values():
+                    if each.sleep and _matches_any(keys, each.sleep.wake_on) and self.can_reach_store(node):
+                        self.wake(each)
+        return answer

@@ -1,0 +1,137 @@
+"""Skip the time in which a simulated cluster is idle.
+
+A cluster is idle when only heartbeats and renewals change. The protocol depends on differences of times only, and every
+wait is bounded by the longest timer. So a state that has lasted for longer than that, with no request pending, lasts
+until the next fault or command.
+
+All scheduled events are delayed by the skipped time, and the clocks of the nodes do not count it, so no daemon can
+observe it. One timer is longer: the master forgets a removed node an hour after it was last seen. In runs that skip
+idle time, such a node stays ``gone``.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Any
+
+from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
+from hacore.core.documents.schema import STATUS
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
+from hacore_lab.sim.simulator import Simulator
+
+POLL_INTERVAL_S = 1.0
+"""The interval in which the state is checked for changes."""
+
+
+def advance(sim: Simulator, duration_s: float) -> None:
+    """Run the simulation for ``duration_s``, and skip idle time."""
+    end_s = sim.now + duration_s
+    state, since_s = state_fingerprint(sim), sim.now
+    while sim.now < end_s:
+        if sim.now - since_s > longest_timer_s(sim):
+            skip_idle_time(sim, end_s - sim.now)
+            return
+        sim.run(min(POLL_INTERVAL_S, end_s - sim.now))
+        new_state = state_fingerprint(sim)
+        if new_state != state or sim.last_event_delay_s() > max(map(_longest_cycle_s, sim.timings.values())):
+            state, since_s = new_state, sim.now
+
+
+def skip_idle_time(sim: Simulator, duration_s: float) -> None:
+    """Advance the time, without any change that a daemon could observe."""
+    sim.log("", f"---- idle for {duration_s:.0f} s ----")
+    sim.postpone(duration_s)
+    for node in sim.nodes.values():
+        node.clock_offset_s -= node.clock_rate * duration_s
+
+
+def state_fingerprint(sim: Simulator) -> Any:
+    """Return everything that does not change while a cluster is idle."""
+    documents = {
+        key: {**document.value, "renewals": 0} if key.startswith("lock/") else document.value
+        for key, document in sim.store.documents.items()
+        if not key.startswith(heartbeat_key(""))
+    }
+    nodes = [
+        (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
+    ]
+    faults = sim.services.down_parts.copy(), sim.services.check_outcomes.copy()
+    mirrors = [mirror.report(each) for mirror in sim.replicas.mirrors.values() for each in mirror.replicas.values()]
+    is_resyncing = any(report.link == "resyncing" for report in mirrors)
+    busy_s = sim.now if is_resyncing or _awaits_failed_check(sim) else 0.0
+    return documents, nodes, faults, mirrors, sim.describe_store(), busy_s
+
+
+def _awaits_failed_check(sim: Simulator) -> bool:
+    """Whether a service that does not answer has a check, so that it will be found unhealthy."""
+    return any(
+        not sim.services.answers(name, sid, part)
+        for name, node in sim.nodes.items()
+        for process in node.daemons.values()
+        for sid, monitors in process.health.monitors.items()
+        for part in monitors
+    )
+
+
+def _retries_part(sim: Simulator) -> bool:
+    """Whether an optional or stopped part of a group may be in a pause after a failure."""
+    return any(
+        part.failures and part.health
+        for node in sim.nodes.values()
+        for process in node.daemons.values()
+        for group in process.health.detached.values()
+        for part in group.parts.values()
+    )
+
+
+def _daemon_states(daemons: Any) -> Any:
+    return {kind: (process.number, process.machine.public_state) for kind, process in daemons.items()}
+
+
+def longest_timer_s(sim: Simulator) -> float:
+    """Return the longest time for which a daemon now waits, including the round in which it notices."""
+    timing, status = sim.timing, sim.store[STATUS].value or {}
+    idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
+    services = status.get("services", {})
+    heartbeats = sim.store.read((heartbeat_key(""),))
+    is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
+    lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
+    has_exits = any(lrm.jobs.crashes.counts_any_exit(sim.read_clock(node)) for lrm, node in lrms.items())
+    has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
+        lrm.jobs.retries.remembers_failures() for lrm in lrms
+    )
+    is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
+    has_grace = any(Lock.from_document(sim.store[agent_lock_key(name)]).grace_s for name in sim.nodes)
+    waits_s: tuple[float, ...] = (
+        *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
+        timing.max_start_pause_s if has_pauses else 0.0,
+        timing.max_start_pause_s + timing.monitor_s if _retries_part(sim) else 0.0,
+        timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
+        timing.crash_window_s if has_exits else 0.0,
+        timing.failure_memory_s if status.get("failures") else 0.0,
+        timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
+        timing.reboot_s if is_waiting else 0.0,
+        *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_time.is_running),
+        *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
+        *(LRM_START_S + 2 * timing.lock_ttl_s for node in sim.nodes.values() if not node.can_start_lrm),
+        timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
+        *(
+            check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)
+            for lrm in lrms
+            for check in lrm.jobs.node_checks.rules.checks.values()
+        ),
+        *(
+            wait_s
+            for lrm in lrms
+            for waits in lrm.duties.ordered_starts.waits_s.values()
+            for wait_s in waits.values()
+            if wait_s < inf
+        ),
+    )
+    return max(waits_s) + 2 * _longest_cycle_s(timing)
+
+
+def _longest_cycle_s(timing: Timing) -> float:
+    """Return the longest period of an event that recurs in an idle cluster."""
+    return max(timing.heartbeat_s, timing.long_hardware_s) + timing.call_timeout_s

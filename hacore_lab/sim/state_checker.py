@@ -1,0 +1,329 @@
+"""Check the safety properties of :mod:`hacore.core.protocol.properties` after every simulated event that could break
+one.
+
+Details that the names do not express:
+
+- ServicesGuarded: a service arrives at a node by a live move; its record names source and target.
+- FenceBeforeRecover: checked when a node's lock is taken as evidence that the node is fenced.
+- OneMaster: a write of the manager status takes effect only for the owner of the manager lock with its present token,
+  and a token belongs to one process.
+- AckOnce: retries, probes of running services and the protection of stopped ones are excepted.
+- FrozenUntouched, ErrorUntouched: checked for LRMs that have read the present status.
+- NoNeedlessReset: in the last ``RESET_GRACE_S`` the LRM or the multiplexer was paused, or a service or a command could
+  not be killed. A killed LRM or multiplexer justifies a reset only if it is not restarted, or together with a second
+  kill or a failed call to the store; or if the multiplexer has opened the hardware and not yet saved its client.
+  Faults of the network, the store or a CRM never do by themselves, unless a service needs a reset instead of a kill.
+- NoLateWrite: checked when the service starts on another node.
+
+:class:`InvariantChecker` also checks invariants, which fail earlier.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from math import inf
+from typing import Any
+
+from hacore.core.daemons.job_queue import is_retried
+from hacore.core.documents.schema import RELEASE_MODES, STATUS, lrm_key
+from hacore.core.errors import HacoreError
+from hacore.core.protocol import properties
+from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.core.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
+from hacore.core.protocol.requests import JSON, Job, Outcome, Purpose
+from hacore_lab.sim.mirror import Mirror, Replica
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator_core import SimulatorCore
+
+RESET_GRACE_S = 30.0
+"""A reset may be the result of a fault that ended up to this time before."""
+
+
+def describe_running(sids: Sequence[str]) -> str:
+    """Return a clause such as "vm:1 and vm:2 run"."""
+    verb = "runs" if len(sids) == 1 else "run"
+    return f"{' and '.join(sids)} {verb}"
+
+
+class ViolationError(AssertionError, HacoreError):
+    """A safety property is violated; ``name`` is the property's."""
+
+    def __init__(self, broken: PropertyDeclaration, text: str) -> None:
+        super().__init__(f"{broken.name}: {text}")
+        self.name = broken.name
+
+
+class ConvergenceError(AssertionError, HacoreError):
+    """After the last fault, the cluster did not converge; ``name`` is the violated liveness property's."""
+
+    name = properties.CONVERGES.name
+
+
+class SafetyChecker:
+    """Raises :class:`ViolationError` from the method for the event that broke a property."""
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        self.sim = sim
+        self.disabled_properties: frozenset[PropertyDeclaration] = frozenset()
+        """Properties that are not checked."""
+        self._masters: dict[int, int] = {}
+        self._outcomes: dict[tuple[int, str], str] = {}
+
+    def fail(self, broken: PropertyDeclaration, text: str) -> None:
+        if broken not in self.disabled_properties:
+            self.sim.log("", f"VIOLATION {broken.name}: {text}")
+            raise ViolationError(broken, f"{text} (at {self.sim.now:.3f} s, seed {self.sim.seed})")
+
+    def read_records(self) -> Mapping[str, Any]:
+        status = self.sim.store[STATUS].value or {}
+        services: Mapping[str, Any] = status.get("services", {})
+        return services
+
+    def _may_run_unguarded(self, node: Node, sid: str) -> bool:
+        record = self.read_records().get(sid)
+        if record is None:
+            return True
+        arrives = record["state"] in {"migrate", "fence"} and record.get("target") == node.name
+        frozen = record["state"] == "freeze" and record["node"] == node.name
+        return bool(arrives or frozen or record["state"] == "new")
+
+    def find_guarded_services(self, node: Node) -> list[str]:
+        """The services that run there and need a watchdog: they are neither frozen, new, arriving nor unmanaged."""
+        return [sid for sid in sorted(node.running) if not self._may_run_unguarded(node, sid)]
+
+    def on_service_running(self, node: Node, sid: str) -> None:
+        others = [other for other in self.sim.nodes.values() if other is not node]
+        if owners := [other.name for other in others if sid in other.running or sid in other.survivors]:
+            self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
+        if writers := [other.name for other in others if sid in other.pending_writes]:
+            self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
+        for other in self.sim.nodes.values():
+            for user in sorted(other.running - {sid}):
+                if other.instances.get(user, user) == node.instances.get(sid, sid):
+                    self.fail(
+                        properties.SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}"
+                    )
+        self.check_guarded()
+
+    def on_service_action(self, node: Node, sid: str, action: str) -> None:
+        if not node.armed:
+            self.fail(properties.ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
+
+    def on_copy_stop(self, node: Node, sid: str) -> None:
+        if any(worker.machine.job.sid == sid for worker in node.workers):
+            self.fail(properties.STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
+        if sid in node.running:
+            self.fail(properties.ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+
+    def on_promotion(self, mirror: Mirror, replica: Replica) -> None:
+        if replica.version < mirror.confirmed:
+            text = f"{replica.node.name} promotes {mirror.name} with {replica.version} of {mirror.confirmed} writes"
+            self.fail(properties.NO_OUTDATED_PROMOTION, text)
+
+    def on_mirror_changed(self, mirror: Mirror) -> None:
+        if all(replica.version < mirror.confirmed for replica in mirror.replicas.values()):
+            self.fail(properties.NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
+
+    def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
+        """Observe that the node's multiplexer has accepted this deadline, on the node's clock."""
+
+    def on_lease_agreed(self, crm: SimProcess, node: Node) -> None:
+        """Observe that the CRM has sent its agreement to extend the node's lease."""
+
+    def on_watchdog_closed(self, node: Node) -> None:
+        """Observe that the node's watchdog is closed."""
+        self.check_guarded()
+
+    def check_guarded(self) -> None:
+        for node in self.sim.nodes.values():
+            if node.running and not node.armed:
+                for sid in sorted(node.running):
+                    if not self._may_run_unguarded(node, sid):
+                        state = self.read_records()[sid]["state"]
+                        self.fail(
+                            properties.SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded"
+                        )
+
+    def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
+        for key, value in writes.items():
+            if key.startswith("lock/agent/") and value["owner"] == FENCING_OWNER:
+                node = self.sim.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
+                if node and (left := self.find_guarded_services(node)):
+                    self.fail(
+                        properties.FENCE_BEFORE_RECOVER,
+                        f"{node.name} is considered fenced, but {describe_running(left)} there",
+                    )
+        if STATUS in writes:
+            if process is not None and token is not None:
+                self._check_one_master(process, lock or {}, token)
+            self.check_guarded()
+        if process is not None and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
+            written = writes[MANAGER_LOCK_KEY]
+            if self._masters.setdefault(written["token"], process.number) != process.number and written["owner"]:
+                self.fail(properties.ONE_MASTER, f"token {written['token']} is taken by two processes")
+
+    def _check_one_master(self, process: SimProcess, lock: Mapping[str, Any], token: Lock) -> None:
+        if lock.get("owner") != process.node.name or lock.get("token") != token.token:
+            self.fail(properties.ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
+
+    def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None:
+        self._check_untouched(lrm, job)
+        protecting = job.state in {"watch", "stopped"} or job.purpose in {Purpose.SHUTDOWN, Purpose.UPKEEP}
+        if not protecting and not is_retried(job.state, self._outcomes.get((lrm.number, job.request_id), "retry")):
+            self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
+
+    def _check_untouched(self, lrm: SimProcess, job: Job) -> None:
+        """Fail if an LRM with the present status begins a job for a service that is frozen or in error."""
+        record = self.read_records().get(job.sid)
+        if record is None or self.sim.store[STATUS].revision > lrm.machine.read_revision:
+            return
+        if record["state"] in UNTOUCHED_STATES and job.state != "error" and job.purpose is not Purpose.SHUTDOWN:
+            self.fail(UNTOUCHED_STATES[record["state"]], f"{lrm} begins {job.state} with {job.sid}")
+
+    def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None:
+        self.sim.log(lrm, f"outcome of {outcome.sid}, request {outcome.request_id}: {outcome.code}")
+        self._outcomes[lrm.number, outcome.request_id] = outcome.code
+
+    def on_workers_ended(self, lrm: SimProcess) -> None:
+        """Allow the requests whose outcomes the LRM has discarded unpublished to be executed again."""
+        self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
+
+    def on_reset(self, node: Node) -> None:
+        if not node.reset_reasons and not self._is_reset_justified(node):
+            self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")
+
+    def _is_reset_justified(self, node: Node) -> bool:
+        since_s = self.sim.now - RESET_GRACE_S
+        kills = sum(killed_s >= since_s for killed_s in node.kills_s)
+        faults = kills + 1 if node.failed_call_s >= since_s else kills
+        is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
+        return node.disturbed_s >= since_s or is_not_restarted or faults > (0 if self.sim.resets_on_any_fault else 1)
+
+
+NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
+"""States of services that run on no node."""
+
+
+class InvariantChecker(SafetyChecker):
+    """Checks the safety properties and the invariants.
+
+    An invariant fails where a bug begins; the safety property that depends on it is broken only if more coincides. They
+    are checked where faults are targeted at a row (:mod:`hacore_lab.sim.faults.targeted_faults`), together with all
+    safety properties. Each is declared in :mod:`hacore.core.protocol.properties`, and the proof is in
+    :mod:`model_check.proof.invariants`.
+    """
+
+    def __init__(self, sim: SimulatorCore) -> None:
+        super().__init__(sim)
+        self._deadlines_s: defaultdict[str, float] = defaultdict(float)
+        """The deadline that a node's multiplexer accepted last. All times are without skipped time."""
+        self._lock_written_s: defaultdict[str, float] = defaultdict(float)
+        """When a node's lock was last written."""
+        self._agreed_s: defaultdict[tuple[str, str], float] = defaultdict(float)
+        """By node and peer: when the peer's CRM collected the last request of that node to which it has agreed."""
+        self._resets_s: dict[tuple[str, int], float] = {}
+        """By node and boot: the latest time of a reset for the last deadline that has guarded a service."""
+
+    def on_service_running(self, node: Node, sid: str) -> None:
+        super().on_service_running(node, sid)
+        self._check_placement()
+
+    def on_service_action(self, node: Node, sid: str, action: str) -> None:
+        """Except for a frozen service: a killed LRM has left its command, which the next LRM or a reset ends."""
+        super().on_service_action(node, sid, action)
+        record = self.read_records().get(sid)
+        if record is None or (record["state"], record["node"]) != ("freeze", node.name):
+            self._check_shield(node, f"{sid}: {action}")
+
+    def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
+        self._deadlines_s[node.name] = self.sim.unskipped_s + (deadline_s - self.sim.read_clock(node)) / node.clock_rate
+        self._check_shields(node)
+
+    def on_lease_agreed(self, crm: SimProcess, node: Node) -> None:
+        self._agreed_s[node.name, crm.node.name] = crm.collected_s
+
+    def _lease_start_s(self, node: Node, lock: Lock) -> float:
+        """Return the earliest time from which a CRM may count the lifetime of the stored lock."""
+        extended_s = min((self._agreed_s[node.name, peer] for peer in lock.peers), default=0.0)
+        written_s = self._lock_written_s[node.name]
+        return min(max(written_s, extended_s), written_s + (lock.grace_s or inf) * (1 - self.sim.timing.drift))
+
+    def _check_shields(self, node: Node) -> None:
+        if left := self.find_guarded_services(node):
+            self._check_shield(node, describe_running(left))
+
+    def _check_shield(self, node: Node, what: str) -> None:
+        timing, lock = self.sim.timing, Lock.from_document(self.sim.store[agent_lock_key(node.name)])
+        reset_s = self._deadlines_s[node.name] - self._lease_start_s(node, lock) + timing.reset_s
+        self._resets_s[node.name, node.boot_number] = self._deadlines_s[node.name] + timing.reset_s
+        free_s = timing.lock_ttl_s * (1 - timing.drift)
+        if lock.owner != node.name:
+            self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, whose lock is owned by '{lock.owner}'")
+        if reset_s > free_s:
+            when = f"is reset {reset_s:.3f} s after its lease began, which others may end after {free_s:.3f} s"
+            self.fail(properties.RESET_BEFORE_TAKEOVER, f"{what} on {node.name}, which {when}")
+
+    def _check_takeover(self, node: Node, owner: str) -> None:
+        """Fail if a lock is taken for fencing before the time of the reset."""
+        # A master must wait for the time of the reset even if the LRM has killed its services, which can fail.
+        if owner != node.name:
+            early_s = self._resets_s.pop((node.name, node.boot_number), 0.0) - self.sim.unskipped_s
+            if owner == FENCING_OWNER and node.powered and early_s > 0:
+                text = f"the lock of {node.name} is taken {early_s:.3f} s before its watchdog must have reset it"
+                self.fail(properties.RESET_BEFORE_TAKEOVER, text)
+
+    def on_watchdog_closed(self, node: Node) -> None:
+        published, records = self.sim.store[lrm_key(node.name)].value or {}, self.read_records()
+        requested = published.get("generation", 0) if published.get("mode") in RELEASE_MODES else None
+        guarded = Lock.from_document(self.sim.store[agent_lock_key(node.name)]).owner == node.name
+        released = sorted(node.running & records.keys()) if guarded else []
+        for sid in released:
+            if records[sid]["state"] == "freeze" and records[sid].get("generation", 0) != requested:
+                self.fail(
+                    properties.FREEZE_ANSWERS_RELEASE,
+                    f"{node.name} releases {sid}, which was frozen for an earlier request of its LRM",
+                )
+        super().on_watchdog_closed(node)
+
+    def check_guarded(self) -> None:
+        super().check_guarded()
+        for node in self.sim.nodes.values():
+            if node.armed:
+                continue
+            for job in (worker.machine.job for worker in node.workers):
+                if job.purpose is not Purpose.SHUTDOWN:
+                    self.fail(properties.WORKERS_ARMED, f"{job.sid} has a worker on {node.name}, which is not guarded")
+
+    def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
+        super().on_commit(process, writes, lock, token)
+        for name, node in self.sim.nodes.items():
+            if agent_lock_key(name) in writes:
+                self._lock_written_s[name] = self.sim.unskipped_s
+                self._check_takeover(node, writes[agent_lock_key(name)]["owner"])
+                if not writes[agent_lock_key(name)]["owner"] and (left := self.find_guarded_services(node)):
+                    self.fail(
+                        properties.FREE_LOCK_GUARDS_NOTHING,
+                        f"{name} has a free lock, but {describe_running(left)} there",
+                    )
+                if process and process.kind == "crm" and token and (lock or {}).get("token") != token.token:
+                    self.fail(
+                        properties.NO_STALE_WRITE, f"{process} writes the lock of {name} with token {token.token}"
+                    )
+        if STATUS in writes:
+            self._check_placement()
+            for node in self.sim.nodes.values():
+                self._check_shields(node)
+
+    def _check_placement(self) -> None:
+        records = self.read_records()
+        for sid, record in records.items():
+            if record["state"] == "freeze" and record.get("target"):
+                self.fail(properties.FROZEN_STAYS, f"{sid} is frozen, and about to move to {record['target']}")
+        for node in self.sim.nodes.values():
+            for sid in sorted(node.running & records.keys()):
+                state, home = records[sid]["state"], records[sid]["node"]
+                if node.name not in {home, records[sid].get("target")} and state != "new":
+                    self.fail(properties.ONE_PLACE, f"{sid} ({state}) runs on {node.name}, and belongs on {home}")
+                if state in NOT_RUNNING_STATES:
+                    self.fail(properties.STOPPED_RUNS_NOWHERE, f"{sid} ({state}) runs on {node.name}")

@@ -1,0 +1,94 @@
+"""Write traces of simulated daemons, in the format of real ones.
+
+Each boot of a simulated node has its own clock, so it has its own boot id in the traces.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import cache
+from pathlib import Path
+from typing import IO, Any
+
+import msgspec
+
+from hacore.core.protocol.requests import JSON, Document, Request, Snapshot
+from hacore.node.trace.format import as_recorded, is_routine, process_start, request_line
+from hacore.node.trace.reader import HARDWARE_EVENTS_FILE, Line, Traces
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator import Simulator
+
+
+@contextmanager
+def write_traces(sim: Simulator, directory: Path | None) -> Iterator[None]:
+    """Write the daemons' traces to files below ``directory`` within this context; None: write nothing."""
+    with ExitStack() as stack:
+
+        @cache
+        def open_file(name: str) -> IO[bytes]:
+            assert directory is not None
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            return stack.enter_context((directory / name).open("wb"))
+
+        if directory:
+            Tracer(sim, lambda name, line: open_file(name).write(msgspec.json.encode(line) + b"\n"))
+        yield
+
+
+def record_in_memory(sim: Simulator) -> Traces:
+    """Record the daemons' traces from now on. The result grows as the simulation continues.
+
+    Reads of an unchanged document share its recorded form, which would otherwise take most of the time and memory.
+    """
+    traces, numbers = Traces(), Counter[str]()
+    documents: dict[str, Document] = {}
+    recorded: dict[str, JSON] = {}
+
+    def record_snapshot(snapshot: Snapshot) -> JSON:
+        for key, document in snapshot.documents.items():
+            if documents.get(key) is not document:
+                documents[key], recorded[key] = document, as_recorded(document)
+        return {"documents": {key: recorded[key] for key in snapshot.documents}, "revision": snapshot.revision}
+
+    def append(name: str, line: dict[str, Any]) -> None:
+        numbers[name] += 1
+        place = f"{name}:{numbers[name]}"
+        if name == HARDWARE_EVENTS_FILE:
+            traces.hardware.append(Line.of(place, "hardware", line, line["boot"]))
+        elif line.get("request") == "Read" and "Snapshot" in line["answer"]:
+            answer = {"Snapshot": record_snapshot(line.pop("answer")["Snapshot"])}
+            traces.add_line(place, {**as_recorded(line), "answer": answer})
+        else:
+            traces.add_line(place, as_recorded(line))
+
+    Tracer(sim, append)
+    return traces
+
+
+class Tracer:
+    """Passes each trace line of the daemons to ``append``, with the relative path of its file."""
+
+    def __init__(self, sim: Simulator, append: Callable[[str, dict[str, Any]], object]) -> None:
+        self.sim, self._append = sim, append
+        sim.observers.append(self)
+
+    def on_daemon_started(self, process: SimProcess) -> None:
+        self._write(process, process_start(process.node.boot_id, self.sim.timings[process.node.name]))
+
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
+        if process.kind == "worker":
+            job = process.machine.job
+            self._write(process, {"worker": job.sid, "request_id": job.request_id, **request_line(request, answer)})
+        elif process.kind in {"crm", "lrm"} or (process.kind == "mux" and not is_routine(request, answer)):
+            self._write(process, request_line(request, answer))
+
+    def on_node_off(self, node: Node, reason: str) -> None:
+        event, t = "watchdog_reset" if reason == "watchdog" else "node_off", round(self.sim.read_clock(node), 6)
+        self._append(HARDWARE_EVENTS_FILE, {"t": t, "event": event, "node": node.name, "boot": node.boot_id})
+
+    def _write(self, process: SimProcess, fields: dict[str, Any]) -> None:
+        node, daemon = process.node, process.root.machine.name
+        line = {"t": round(self.sim.read_clock(node), 6), "node": node.name, "daemon": daemon, **fields}
+        self._append(f"nodes/{node.name}/trace/{daemon}.jsonl", line)

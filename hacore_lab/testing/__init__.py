@@ -1,0 +1,78 @@
+"""Tools with which authors of plug-ins test their drivers: docs/howto/service-type.md."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+from hacore.core.evidence.verdicts import Context
+from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
+from hacore.core.operations.searches import shows_copy
+from hacore.core.operations.service import Service
+from hacore.services.local_host import LocalHost
+
+
+class ServiceBrokenError(ServiceError):
+    """The service does not work, and has not ended."""
+
+
+class ServiceCalls:
+    """Calls drivers through the verdicts of a node, but without a worker, its retries and its start records.
+
+    Each method takes the id and the configuration of a service, and may raise ServiceError.
+    """
+
+    def __init__(self, home: Path, node: str) -> None:
+        self._host = LocalHost(home, node)
+        self.home, self.node = self._host.home, node
+
+    def probe(self, sid: str, config: Config) -> bool:
+        """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""
+        found = Service(self._host, sid, config).observe(Context())
+        if found.state == "broken":
+            raise ServiceBrokenError(found.decisive.explain())
+        if found.state == "unknown":
+            raise ServiceError(found.decisive.explain())
+        return found.state == "running"
+
+    def probe_copy(self, sid: str, config: Config) -> bool:
+        """Whether the search for second copies would find any part."""
+        parts = self._host.list_parts(sid, config)
+        return any(shows_copy(self._host.get_driver(part.sid), part) for part in parts)
+
+    def list_main_pids(self, sid: str, config: Config) -> list[int]:
+        """Return the processes whose exit makes a probe due at once."""
+        return Service(self._host, sid, config).observe(Context()).list_main_pids()
+
+    def start(self, sid: str, config: Config) -> None:
+        """Start all parts, without waiting for the health checks that some bring along."""
+        service = Service(self._host, sid, config)
+        service.start()
+        for part in service.parts:
+            if service.is_group and not self._host.started.is_part_started(part):
+                service.restart_parts(part.sid)
+
+    def adopt(self, sid: str, config: Config) -> None:
+        service = Service(self._host, sid, config)
+        service.adopt(service.observe(Context()))
+
+    def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
+        Service(self._host, sid, config).stop(timeout_s)
+
+    def kill(self, sid: str, config: Config) -> None:
+        Service(self._host, sid, config).kill()
+
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        return Service(self._host, sid, config).check_containment()
+
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        return Service(self._host, sid, config).check_starters()
+
+    def __getattr__(self, method: str) -> Any:
+        """Return any other method of the service's driver."""
+        return lambda sid, *arguments: getattr(self._host.get_driver(sid), method)(sid, *arguments)
+
+
+if pytest := sys.modules.get("pytest"):  # the machine on which a driver is called may lack it
+    pytest.register_assert_rewrite("hacore_lab.testing.driver_contract")  # so that a failure shows its values
