@@ -4,6 +4,7 @@
     linux     processes, control groups, sockets, storage and the clock
     services  one module or folder per service type
     node      the runtime: processes, stores, watchdogs, fence agents, and the recording of traces and history
+    proxmox   a plug-in for Proxmox VE hosts: the types vm and ct, and the store in pmxcfs
     admin     API, command line, conditions, status page and import
 
 Each part imports only those above it. The simulator, the local cluster and the diagrams are in ``hacore_lab``, and the

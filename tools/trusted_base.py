@@ -15,7 +15,7 @@ from pathlib import Path
 
 import grimp
 
-NODE_PACKAGES = ("hacore.node.runtime", "hacore.services")
+NODE_PACKAGES = ("hacore.node.runtime", "hacore.services", "hacore.proxmox")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
 SIMULATOR = "hacore_lab.sim.faults.fault_injection"
 VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
@@ -31,7 +31,7 @@ NOT_NEEDED_FOR_SAFETY = {
     ),
     "they serve operators' commands, and no daemon calls them": ("node.stores.etcd_admin",),
     "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
-        "node.stores.pmxcfs*",
+        "proxmox.pmxcfs*",
         "node.stores.sqlite",
         "node.watchdogs.emulated",
     ),

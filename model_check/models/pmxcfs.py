@@ -5,7 +5,7 @@ messages in turn, when they have corosync's token, and answer their own messages
 of the minority may have one last turn, at any time. Heads from these turns are *private* to the minority. When the
 minority rejoins, they are lost, or they take effect late. Local reads are always answered, and may lag.
 
-Clients follow :mod:`hacore.node.stores.pmxcfs_worker`, with pauses of any length between the steps:
+Clients follow :mod:`hacore.proxmox.pmxcfs_worker`, with pauses of any length between the steps:
 
 1. Read the clock, and pass a barrier: two messages, the second of which is sent after the first was answered.
 2. Read the local head, or rename it. A read of the head that this client has last confirmed is answered at once.

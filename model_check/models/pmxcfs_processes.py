@@ -3,7 +3,7 @@
 Each node has one process and one database. The running processes form a group, and apply every write, however few
 they are. When a process starts, the database with the highest version replaces the others. Other programs write, too.
 
-Clients follow rules 5 and 6 of :mod:`hacore.node.stores.pmxcfs`, with pauses of any length between the steps:
+Clients follow rules 5 and 6 of :mod:`hacore.proxmox.pmxcfs`, with pauses of any length between the steps:
 
 1. Check that the group is a majority, and that the database records a majority of its processes.
 2. Read the head, or rename it.

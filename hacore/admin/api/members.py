@@ -19,9 +19,9 @@ from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
 from hacore.node.config.machine import load_config
-from hacore.node.config.store_backends import CorosyncError, PmxcfsBackend, read_timeouts
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register
+from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
 
 
 class Membership(NamedTuple):

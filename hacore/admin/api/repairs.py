@@ -28,10 +28,10 @@ from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.protocol.requests import JSON, Committed, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.machine import load_config, state_path
-from hacore.node.config.store_backends import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.node.history.history_store import commit_change, record_command
 from hacore.node.stores import Store
-from hacore.node.stores.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
+from hacore.proxmox.backend import MAKE_TIMEOUT_S, PmxcfsBackend
+from hacore.proxmox.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 
 
 @check_arguments

@@ -28,19 +28,13 @@ from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.node.config.machine import load_config
-from hacore.node.config.store_backends import (
-    MAKE_TIMEOUT_S,
-    NETWORK_OUTAGE_S,
-    CorosyncError,
-    EtcdBackend,
-    PmxcfsBackend,
-    read_timeouts,
-)
+from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore, find_version_risk
 from hacore.node.stores.etcd_admin import EtcdMemberSpace
 from hacore.node.stores.etcd_connection import read_expiry_s
-from hacore.node.stores.pmxcfs import PmxcfsStore
+from hacore.proxmox.backend import MAKE_TIMEOUT_S, NETWORK_OUTAGE_S, CorosyncError, PmxcfsBackend, read_timeouts
+from hacore.proxmox.pmxcfs import PmxcfsStore
 
 LARGE_DOCUMENT_MIB = 1.0
 MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'

@@ -9,7 +9,7 @@ import pytest
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.directory import timing_of
-from hacore.node.config.store_backends import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
+from hacore.proxmox.backend import NETWORK_OUTAGE_S, CorosyncTimeouts, PmxcfsBackend
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -10,8 +10,8 @@ import pytest
 
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.config.store_backends import THREE_NODE_TIMEOUTS, read_timeouts
 from hacore.node.runtime.supervisor import NodeSupervisor
+from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, read_timeouts
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster

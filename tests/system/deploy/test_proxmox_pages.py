@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.node.config.store_backends import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
+from hacore.proxmox.backend import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
 from tests.support.doc_commands import accept_import_differences, read_sections
 from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.network import Network, needs_namespaces

@@ -17,7 +17,7 @@ from tests.system.drivers import cpg_member
 pytestmark = [needs("corosync"), needs_namespaces]
 
 START_SCRIPT = 'for place in /run /dev/shm; do mount -t tmpfs tmpfs $place; done; echo; exec corosync -f -c "$0"'
-QUERY = "from hacore.node.stores.pmxcfs_worker import read_majority; print(read_majority().pids)"
+QUERY = "from hacore.proxmox.pmxcfs_worker import read_majority; print(read_majority().pids)"
 
 
 class CorosyncCluster:

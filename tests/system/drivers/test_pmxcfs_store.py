@@ -20,8 +20,9 @@ from click.testing import CliRunner
 
 from hacore.admin.cli import main
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.node.stores import StoreError, pmxcfs, pmxcfs_worker
-from hacore.node.stores.pmxcfs import REMOVALS_KEPT, PmxcfsStore
+from hacore.node.stores import StoreError
+from hacore.proxmox import pmxcfs, pmxcfs_worker
+from hacore.proxmox.pmxcfs import REMOVALS_KEPT, PmxcfsStore
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import LIBRARIES, NODES, PmxcfsCluster, pmxcfs_cluster
 from tests.support.store_locations import MAX_WAIT_S, becomes_true, committed_revision, read_snapshot

@@ -10,7 +10,8 @@ from hacore.admin.api.configuration import check_new_service
 from hacore.core.documents.schema import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import Busy
-from hacore.services import MoveFailedError, ServiceError, proxmox
+from hacore.proxmox import guests
+from hacore.services import MoveFailedError, ServiceError
 from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster
 
 __all__ = ["proxmox_cluster"]
@@ -74,7 +75,7 @@ def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
 
 def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     with pve.run_task("qmrollback", "100", "trap '' TERM; echo; read line") as task:
-        monkeypatch.setattr(proxmox, "ABORT_WAIT_S", 0.2)
+        monkeypatch.setattr(guests, "ABORT_WAIT_S", 0.2)
         pve.resource(VM).abort_operation(VM, {})
         assert task.wait() == -signal.SIGKILL
 
@@ -91,7 +92,7 @@ def test_timeout_ends_the_task_of_the_command(pve: FakeProxmox) -> None:
     pve.write("start.does", "exec sleep 1000")
     with pve.run_task("qmstart", "100") as task:
         with pytest.raises(ServiceError, match="timed out"):
-            proxmox.VmDriver(pve.directory, "pve1")._run_tool(VM, 0.1, "start")
+            guests.VmDriver(pve.directory, "pve1")._run_tool(VM, 0.1, "start")
         assert task.poll() == -signal.SIGKILL
 
 

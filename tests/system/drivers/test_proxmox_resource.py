@@ -20,7 +20,8 @@ from hacore.linux import process_search
 from hacore.linux.procfs import Process
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
-from hacore.services import ServiceError, proxmox, validate
+from hacore.proxmox import guests
+from hacore.services import ServiceError, validate
 from hacore.services.execution import helper_process
 from hacore.services.local_host import open_service
 from hacore_lab.testing import ServiceCalls
@@ -168,8 +169,8 @@ class FakeProxmox:
 @pytest.fixture
 def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
     made = FakeProxmox(tmp_path)
-    monkeypatch.setattr(proxmox, "PVE_ROOT", made.pve)
-    monkeypatch.setattr(proxmox, "BACKUP_LOG_DIR", str(tmp_path / "log"))
+    monkeypatch.setattr(guests, "PVE_ROOT", made.pve)
+    monkeypatch.setattr(guests, "BACKUP_LOG_DIR", str(tmp_path / "log"))
     monkeypatch.setattr(helper_process, "GRACE_S", 0.1)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
 
@@ -285,7 +286,7 @@ def test_zero_timeout_skips_the_shutdown(proxmox_cluster: FakeProxmox) -> None:
 def test_guest_that_survives_its_stop_is_reported(
     proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(proxmox, "KILL_WAIT_S", 0.5)
+    monkeypatch.setattr(guests, "KILL_WAIT_S", 0.5)
     proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
     with pytest.raises(ServiceError, match="qm has stopped it, but it still runs"):
         proxmox_cluster.resource("vm:100").stop("vm:100", {}, 0)
@@ -293,8 +294,8 @@ def test_guest_that_survives_its_stop_is_reported(
 
 @pytest.fixture
 def quick_proxmox(proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
-    monkeypatch.setattr(proxmox, "CALL_TIMEOUT_S", 1.0)
-    monkeypatch.setattr(proxmox, "KILL_WAIT_S", 1.0)
+    monkeypatch.setattr(guests, "CALL_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(guests, "KILL_WAIT_S", 1.0)
     return proxmox_cluster
 
 

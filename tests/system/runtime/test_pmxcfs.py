@@ -64,7 +64,7 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
 
 OWN_MOUNT_SCRIPT = f"""
 import os
-from hacore.node.stores import pmxcfs
+from hacore.proxmox import pmxcfs
 spawn, node = pmxcfs._spawn, "/pve" + os.environ.get("{NODE_VARIABLE}", "1")[-1]
 pmxcfs._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1", node), *pipes)
 """

@@ -8,8 +8,9 @@ from click.testing import CliRunner, Result
 from hacore.admin.cli import main
 from hacore.core.errors import HacoreError
 from hacore.node.config.machine import CONFIG_NAME, load_config
-from hacore.node.config.store_backends import EtcdBackend, PmxcfsBackend, SqliteBackend
+from hacore.node.config.store_backends import EtcdBackend, SqliteBackend
 from hacore.node.config.template import format_config, write_config
+from hacore.proxmox.backend import PmxcfsBackend
 
 
 def run_hacore(directory: Path, *words: str) -> Result:

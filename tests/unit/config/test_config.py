@@ -22,12 +22,13 @@ from hacore.node.config.machine import (
     open_store,
     state_path,
 )
-from hacore.node.config.store_backends import THREE_NODE_TIMEOUTS, EtcdBackend, PmxcfsBackend
+from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import SoftdogCollector
 from hacore.node.runtime.joining import provide_watchdog
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_info import SOFTDOG_IDENTITY
+from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member
 
 

@@ -8,7 +8,7 @@ import hacore
 
 STARTED_BY_RELEASED_DAEMONS = (
     "services/execution/launch.py",
-    "node/stores/pmxcfs_worker.py",
+    "proxmox/pmxcfs_worker.py",
     "linux/cgroup_exec.py",
     "node/trace/incident_files.py",
     "node/trace/trace_file.py",

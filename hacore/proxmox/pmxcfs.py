@@ -14,7 +14,7 @@
    known on this node; without quorum they fail in another way. pmxcfs may lose the last write of a node that is
    cut off. So a new head counts only after a further barrier, whether this process has written or read that head.
 4. **Calls that hang.** A call blocks for about 8 s when the quorum is lost, and forever while pmxcfs is stopped. So a
-   separate process makes all calls, and is killed at the deadline (:mod:`hacore.node.stores.pmxcfs_worker`). Its
+   separate process makes all calls, and is killed at the deadline (:mod:`hacore.proxmox.pmxcfs_worker`). Its
    last call may still be carried out later; then rule 2 rejects it unless nothing was written in between.
 5. **Majority.** pmxcfs accepts writes whenever corosync has quorum, even if no other pmxcfs runs. So a call counts only
    if the same pmxcfs processes were in corosync's process group before and after it, and have most of the votes.
@@ -54,9 +54,10 @@ from zipfile import ZipFile
 from hacore.core.protocol.requests import ABSENT, HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.node.stores import StoreError, is_selected, pmxcfs_worker
+from hacore.node.stores import StoreError, is_selected
 from hacore.node.stores.encoding import encode_key, encode_value
-from hacore.node.stores.pmxcfs_worker import REPAIR_ADVICE, ProcessGroup, base_of, revision_of
+from hacore.proxmox import pmxcfs_worker
+from hacore.proxmox.pmxcfs_worker import REPAIR_ADVICE, ProcessGroup, base_of, revision_of
 
 REMOVALS_KEPT = 100
 """How many removals are remembered, for ``has_changed``."""
@@ -168,7 +169,7 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
 
 
 class PmxcfsClient:
-    """Sends requests to a :mod:`hacore.node.stores.pmxcfs_worker`, one at a time, and kills it if it hangs."""
+    """Sends requests to a :mod:`hacore.proxmox.pmxcfs_worker`, one at a time, and kills it if it hangs."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -1,6 +1,6 @@
 """The worker process that accesses pmxcfs for a store. Any access may hang, and this process can be killed then.
 
-Run as a plain file by :mod:`hacore.node.stores.pmxcfs`, so it imports the standard library only:
+Run as a plain file by :mod:`hacore.proxmox.pmxcfs`, so it imports the standard library only:
 
     python -I -S pmxcfs_worker.py answer|watch|nudge DIRECTORY
 
