@@ -1,16 +1,18 @@
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
+MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check check-long confirm-proof mutants code-mutants faults test lint types tests test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
 ETCD_TESTS := tests/system/etcd tests/system/cluster tests/system/drivers/test_stores.py tests/system/cli/test_doctor_on_etcd.py
+SHORT := not slow and not vm
 PIP_QUIETLY := -qq --disable-pip-version-check
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: .venv/stamp ## Create .venv, or bring it up to date
 	@:
@@ -20,9 +22,16 @@ run: .venv/run-stamp ## Check the protocol quickly, draw the diagrams, show a fa
 	@$(BIN)/hacore protocol diagram
 	@$(BIN)/hacore local demo
 
+check-quick: setup ## Prove the protocol, and explore its small configurations
+	@$(BIN)/hacore protocol check --quick $(CHECK_OPTIONS)
+
 check: setup ## Check the protocol, and the upgrade from the last release, in some minutes
 	@$(BIN)/hacore protocol check $(CHECK_OPTIONS)
 	@$(BIN)/hacore protocol check --quick --upgrade $$(ls -v spec/releases/*.json | tail -n 1) $(CHECK_OPTIONS)
+	@$(BIN)/python -m tools.model_inputs --write
+
+check-changed: setup ## The same, unless it has already passed on these tables, models and solvers
+	@$(BIN)/python -m tools.model_inputs || $(MAKE) check
 
 check-long: setup ## Check the protocol in all configurations, which takes much longer
 	@$(BIN)/hacore protocol check --long
@@ -38,10 +47,16 @@ mutants: setup ## Check that the model kills the listed mutants of the tables
 code-mutants: setup ## Check that the tests catch the mutants of the safety code; MODULES=leases selects some
 	@PYTHONHASHSEED=0 $(BIN)/python -m tools.mutation $(MODULES)
 
+faults-short: setup ## Simulate 60 clusters with random faults, three hours each
+	@$(BIN)/hacore sim faults --seeds 60 --minutes 180
+
 faults: setup ## Simulate 500 clusters with random faults, a day each
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
 
-test: lint types tests ## Check style and types, and run the quick tests
+# The failover mostly waits, so the linters run meanwhile, at a priority that leaves its deadlines alone.
+test: setup ## Check style and types, fail over once, and run the quick tests
+	@nice -n 19 $(MAKE) lint types & $(MAKE) test-failover; failover=$$?; wait $$! && exit $$failover
+	@$(MAKE) tests
 
 lint: setup ## Check style, formatting and imports; count the lines that are not simulated
 	@$(BIN)/ruff check
@@ -52,16 +67,21 @@ lint: setup ## Check style, formatting and imports; count the lines that are not
 types: setup ## Check types
 	@$(BIN)/mypy --num-workers 2
 
-tests: setup ## Run the quick tests, and one real failover
-	@$(PYTEST) -n 2 --ignore tests/system -m "not thorough and not slow and not timed"
+tests: setup ## Run the quick tests; test-thorough also checks the traces of their simulations
+	@$(PYTEST) -n 2 --ignore tests/system -m "not thorough and $(SHORT) and not timed" --no-trace-check
+
+test-failover: setup ## Fail over once, with real processes
 	@$(PYTEST) tests/test_failover.py
 
-test-thorough: setup ## Run the simulations and model checks that take seconds each
-	@$(PYTEST) -n 2 --ignore tests/system -m "thorough and not slow"
+test-basic: setup ## Test a real failover, outage and stop of each basic service type
+	@$(PYTEST) tests/system -m basic
+
+test-thorough: setup ## Run the quick tests, and the simulations and model checks that take seconds each
+	@$(PYTEST) -n 2 --ignore tests/system -m "$(SHORT) and not timed"
 
 test-system: setup ## Test real processes, stores, agents and clusters; tests with real deadlines run alone
-	@$(PYTEST) -n 4 tests/system -m "not slow and not vm and not timed"
-	@$(PYTEST) tests/system -m "not slow and timed"
+	@$(PYTEST) -n 4 tests/system -m "$(SHORT) and not timed"; parallel=$$?; \
+	$(PYTEST) -m "$(SHORT) and timed" && exit $$parallel
 
 LONG := -m "(slow or hypothesis) and not timed" --hypothesis-profile new --timeout 3600
 TLC_TESTS := tests/system/model_check
@@ -99,7 +119,7 @@ test-etcd: setup ## Test with the system's etcd, 3.5, 3.6 and 3.7, and the upgra
 	done; $(BIN)/pytest -q -m slow tests/system/deploy/test_upgrade_etcd_page.py && exit $$status
 
 test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see docs/watchdog.md
-	@$(BIN)/pytest -m vm --timeout 3600 tests/system/vm
+	@$(BIN)/pytest -m vm --timeout 3600
 
 deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
 	@tools/build-deb.sh
@@ -145,9 +165,12 @@ constraints: ## Pin the versions of a fresh development install
 	echo '# Made by `make constraints`, from a fresh install of .[dev]; not edited by hand.' > "$$dir/pins" && \
 	"$$dir/bin/pip" freeze --exclude-editable >> "$$dir/pins" && cp "$$dir/pins" constraints.txt
 
+# pip uses one core, so two of them unpack the pinned packages into a new .venv. The last call adds what is still missing.
+UNPACK := grep == constraints.txt | xargs -P 2 -n 28 $(BIN)/pip install $(PIP_QUIETLY) --no-compile --no-deps --ignore-installed
 .venv/stamp: EXTRAS := dev
+.venv/stamp: FILL := $(if $(wildcard .venv),,$(UNPACK) &&)
 .venv/run-stamp: EXTRAS := check,diagrams
 .venv/stamp .venv/run-stamp: pyproject.toml constraints.txt
 	@python=$$(tools/need.sh) && echo "Setting up .venv with $$("$$python" --version) ..." && \
-	"$$python" -m venv .venv && $(BIN)/pip install $(PIP_QUIETLY) --no-compile -e '.[$(EXTRAS)]' -c constraints.txt && \
+	"$$python" -m venv .venv && $(FILL) $(BIN)/pip install $(PIP_QUIETLY) --no-compile -e '.[$(EXTRAS)]' -c constraints.txt && \
 	touch $@ .venv/run-stamp

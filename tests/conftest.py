@@ -26,6 +26,14 @@ settings.load_profile("same")
 CLONE_NEWNS = 0x20000
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--no-trace-check",
+        action="store_true",
+        help="Do not record and check the traces of simulated runs, which takes twice as long as the runs.",
+    )
+
+
 def pytest_sessionstart() -> None:
     """Hide the mounts of parallel tests from each other: a mount that appears during a start belongs to the service."""
     if can_make_namespaces() and ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0:

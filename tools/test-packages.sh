@@ -1,7 +1,9 @@
 #!/bin/sh
 # Installs the Debian packages that tests use, each with its purpose; tests that lack one are skipped with a message.
-# As root: tools/test-packages.sh, and for `make test-vm`: tools/test-packages.sh vm
-# With Go, it also builds the current etcd, which the tests then prefer to Debian's. `make test-etcd` builds older ones.
+# As root, for `make test` and `make test-basic`: tools/test-packages.sh basic
+# For `make test-system`: tools/test-packages.sh system, or no argument. With Go, that also builds the current etcd,
+# which the tests then prefer to Debian's. `make test-etcd` builds older ones.
+# For `make test-vm`: tools/test-packages.sh vm
 # For `make test-deploy`, also: tools/test-packages.sh deploy
 # For `make test-engines`, also: tools/test-packages.sh engines
 # For `make test-packages`, also: tools/test-packages.sh servers
@@ -12,23 +14,25 @@ case ${1:-} in deploy | engines | servers | pacemaker)
     for root in $(echo "$1" | sed 's/deploy/debian12 debian13 switch/'); do "$(dirname "$0")/build-debian-root.sh" "$root"; done
     exit
 esac
-packages="
+basic="
 etcd-server     # the etcd store: real members
 etcd-client     # etcdctl: its users and roles
 openssl         # certificates for the TLS of etcd
-curl            # docs/howto/upgrade-etcd.md
 iproute2        # network namespaces, their bridge and links
 nftables        # one-way cuts between them
+resource-agents # services of type ocf: Dummy, anything, IPaddr2
+systemd         # services of type unit: systemd in its own namespaces
+fence-agents    # power fencing: which agents can be used, and how they fail
+"
+system="$basic
+curl            # docs/howto/upgrade-etcd.md
 strace          # a slow disk for etcd
 fuse3           # fake pmxcfs and watchdog drivers
 corosync        # its timeouts, and docs/proxmox.md
-resource-agents # services of type ocf: Dummy, anything, IPaddr2
-systemd         # services of type unit: systemd in its own namespaces
 python3-venv    # the Debian package
 debhelper       # builds it
 build-essential # dpkg-buildpackage insists
 man-db          # shows its manual page
-fence-agents    # power fencing: which agents can be used, and how they fail
 postgresql      # docs/howto/postgresql.md
 psmisc kmod     # used by the agent Filesystem
 e2fsprogs       # the shared disk of the guides
@@ -41,8 +45,7 @@ ansible-core    # docs/howto/cluster-file.md
 chromium        # the status page
 pacemaker-cli-utils # crm_simulate, with which imported configurations are compared
 "
-if [ "${1:-}" = vm ]; then
-    packages="
+vm="
 qemu-system-x86 # virtual machines with a real reset
 qemu-utils      # their snapshots
 kmod            # the index of their kernel's modules
@@ -58,10 +61,15 @@ mmdebstrap debian-archive-keyring # the servers with DRBD
 e2fsprogs       # their disks
 postgresql      # their client
 "
-fi
+case ${1:-system} in
+    basic) packages=$basic ;;
+    system) packages=$system ;;
+    vm) packages=$vm ;;
+    *) echo "usage: $0 [basic|system|vm|deploy|engines|servers|pacemaker]" >&2 && exit 2 ;;
+esac
 apt-get install -y --no-install-recommends $(echo "$packages" | sed 's/#.*//')
 if [ "${1:-}" = vm ]; then
     "$(dirname "$0")/build-debian-root.sh" drbd
-elif ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
+elif [ "${1:-}" != basic ] && ! timeout 420 "$(dirname "$0")/build-etcd.sh" 3.7; then
     echo "etcd 3.7 was not built, so the tests use an older etcd, such as Debian's; to retry, run tools/build-etcd.sh" >&2
 fi

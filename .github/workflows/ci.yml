@@ -16,7 +16,7 @@ jobs:
   debian:
     name: Python ${{ matrix.python }}, as root on Debian
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
@@ -28,8 +28,6 @@ jobs:
       PYTHON: /usr/local/bin/python3 # not Debian's own
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6 # builds the current etcd
-        with: { go-version: stable, cache: false }
       - run: .ci/run
 
   conda-forge:
@@ -49,16 +47,4 @@ jobs:
       - run: make setup PYTHON="$CONDA_PREFIX/bin/python"
         shell: bash -el {0}
       - run: .venv/bin/hacore local demo
-      - run: make test test-thorough
-
-  coverage:
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.14" }
-      - run: make coverage PYTHON=python3.14
-      - run: .venv/bin/coverage report --format markdown >> "$GITHUB_STEP_SUMMARY"
-      - uses: actions/upload-artifact@v4
-        with: { name: coverage, path: build/coverage }
+      - run: make test

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Collection, Iterator
 from typing import Any
 
@@ -31,7 +32,8 @@ def traces_of_simulated_runs(
 ) -> Iterator[list[tuple[Simulator, Traces]]]:
     """Record the traces of a test's simulated runs, and check them at its end.
 
-    A run that has violated a safety property is left out.
+    A run that has violated a safety property is left out. With ``--no-trace-check``, traces are recorded only for a
+    test that takes them as an argument.
     """
     runs: list[tuple[Simulator, Traces]] = []
     broken: set[SimulatorCore] = set()
@@ -46,7 +48,8 @@ def traces_of_simulated_runs(
         broken.add(checker.sim)
         original_fail(checker, violated, text)
 
-    if getattr(request, "param", True):
+    is_wanted = request.fixturename in inspect.signature(request.function).parameters
+    if getattr(request, "param", is_wanted or not request.config.getoption("--no-trace-check")):
         monkeypatch.setattr(Simulator, "__init__", recording_init)
         monkeypatch.setattr(SafetyChecker, "fail", recording_fail)
     yield runs

@@ -15,6 +15,6 @@ traced_in_long_tests = pytest.mark.parametrize(
     ],
     indirect=True,
 )
-"""CI runs the test without traces, and ``make test-long`` runs it again with them."""
+"""``make test-thorough`` runs the test without traces, too, and ``make test-long`` runs it again with them."""
 untraced = pytest.mark.parametrize(_FIXTURE, [pytest.param(False, id="untraced")], indirect=True)
 """For tests that check their traces themselves, or that repeat the runs of other tests."""

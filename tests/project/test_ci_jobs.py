@@ -1,0 +1,111 @@
+"""Each test belongs to a job of .ci/run, whatever its marks are, and a workflow runs each job."""
+
+import argparse
+import re
+import shlex
+import subprocess
+import tomllib
+from collections.abc import Iterator
+from itertools import combinations
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tools import model_inputs
+
+ROOT = Path(__file__).parents[2]
+JOBS = {
+    job: stages.split()
+    for job, stages in re.findall(r'^(change|nightly|weekly)="(.*)"$', (ROOT / ".ci/run").read_text(), re.MULTILINE)
+}
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
+MARKS = (*(line.partition(":")[0] for line in SETTINGS["markers"]), "hypothesis")
+TEST_FILES = sorted(path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py"))
+
+
+class Selection(NamedTuple):
+    """The tests that one call of pytest runs."""
+
+    paths: list[Path]
+    ignored: list[Path]
+    expression: str
+
+    def has_file(self, file: Path) -> bool:
+        return any(map(file.is_relative_to, self.paths)) and not any(map(file.is_relative_to, self.ignored))
+
+    def has_marks(self, marks: tuple[str, ...]) -> bool:
+        return bool(eval(self.expression, {name: name in marks for name in MARKS}))
+
+
+def parse_selection(arguments: list[str]) -> Selection:
+    """Parse the arguments of pytest. An unknown option is an error, because it may deselect tests."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("paths", nargs="*", type=Path)
+    parser.add_argument("--ignore", action="append", type=Path, default=[])
+    for option in ("-m", "-n", "--dist", "--timeout", "--hypothesis-profile", "--import-mode"):
+        parser.add_argument(option)
+    for flag in ("-q", "--no-loadscope-reorder", "--no-trace-check", "--strict-markers", "--strict-config"):
+        parser.add_argument(flag, action="store_true")
+    parsed = parser.parse_intermixed_args([*SETTINGS["addopts"], *arguments])
+    return Selection(parsed.paths or [*map(Path, SETTINGS["testpaths"])], parsed.ignore, parsed.m)
+
+
+def list_selections(*stages: str) -> list[Selection]:
+    """Return what the calls of pytest in these targets of the Makefile select."""
+    # Even with -n, make runs a line that calls make. The stage check-changed has such a line, and no test.
+    targets = [stage for stage in stages if stage != "check-changed"]
+    recipes = subprocess.check_output(["make", "-n", "-o", ".venv/stamp", *targets], cwd=ROOT, text=True)
+    calls = re.findall(r"bin/pytest (.*?)(?:;|&&|\|\||$)", recipes, re.MULTILINE)
+    return [parse_selection(shlex.split(call)) for call in calls]
+
+
+def find_lost_tests(selections: list[Selection]) -> Iterator[tuple[Path, tuple[str, ...]]]:
+    """Yield each file and combination of marks with which a test would be in none of the selections."""
+    with_file = {file: {each for each, it in enumerate(selections) if it.has_file(file)} for file in TEST_FILES}
+    for count in range(len(MARKS) + 1):
+        for marks in combinations(MARKS, count):
+            with_marks = {each for each, it in enumerate(selections) if it.has_marks(marks)}
+            yield from ((file, marks) for file in TEST_FILES if with_marks.isdisjoint(with_file[file]))
+
+
+def test_each_test_belongs_to_a_job() -> None:
+    assert list(find_lost_tests(list_selections(*JOBS["change"], *JOBS["nightly"], *JOBS["weekly"]))) == []
+
+
+def test_only_slow_tests_wait_for_the_weekly_job() -> None:
+    lost = find_lost_tests(list_selections(*JOBS["change"], *JOBS["nightly"]))
+    assert [(file, marks) for file, marks in lost if {"slow", "vm"}.isdisjoint(marks)] == []
+
+
+@pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm"])
+def test_job_without_a_stage_loses_tests(stage: str) -> None:
+    others = [other for stages in JOBS.values() for other in stages if other != stage]
+    assert next(find_lost_tests(list_selections(*others)), None)
+
+
+def test_workflows_run_the_jobs() -> None:
+    workflows = {path.stem: path.read_text() for path in (ROOT / ".github/workflows").iterdir()}
+    assert "run: .ci/run\n" in workflows["ci"]
+    assert "run: .ci/run nightly\n" in workflows["nightly"]
+    assert f"stage: [{', '.join(JOBS['weekly'])}]\n" in workflows["weekly"]
+
+
+def test_inputs_of_the_model_are_the_tables_but_not_the_runtime() -> None:
+    inputs = set(model_inputs.list_inputs())
+    assert {*ROOT.glob("hacore/core/protocol/tables/*.py"), *ROOT.glob("spec/**/*.cfg")} <= inputs
+    assert inputs.isdisjoint(ROOT.glob("hacore/admin/**/*.py"))
+
+
+def test_changed_input_needs_the_full_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "constraints.txt").write_text("z3-solver==4.0\n")
+    (tmp_path / "table.py").write_text("")
+    monkeypatch.setattr(model_inputs, "ROOT", tmp_path)
+    monkeypatch.setattr(model_inputs, "RECORD", tmp_path / "record")
+    monkeypatch.setattr(model_inputs, "list_inputs", lambda: [tmp_path / "table.py"])
+    for changed, text in (("table.py", "ROWS = ()"), ("constraints.txt", "z3-solver==5.0\n")):
+        model_inputs.main(["--write"])
+        model_inputs.main([])
+        (tmp_path / changed).write_text(text)
+        with pytest.raises(SystemExit, match="make check"):
+            model_inputs.main([])
