@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
-from math import inf
 from statistics import median
 
 from benchmarks.pacemaker.clusters import Cluster, HacoreCluster
@@ -73,12 +72,11 @@ def isolate_full_node(cluster: Cluster) -> dict[str, float]:
     single = many_services.isolate(cluster)
     cluster.restore_placement()
     times = many_services.start_and_isolate(cluster, SERVICE_COUNT)
-    figures = {"lrm_cpu": 100 * times.idle_cores, "extra_s": times.isolation.recovery_s - single.recovery_s}
-    return figures | _describe_kill(cluster, times.isolation)
+    return {"lrm_cpu": 100 * times.idle_cores, "extra_s": times.isolation.recovery_s - single.recovery_s}
 
 
 def grow_cluster(cluster: Cluster) -> dict[str, float]:
-    """Measure a move and the idle master at each of the SIZES, and then isolate a node."""
+    """Measure a move and the idle master at each of the SIZES."""
     assert isinstance(cluster, HacoreCluster)
     sleepers, figures = Sleepers(cluster), {}
     sleepers.time_s(partial(sleepers.add, [0]), 1)
@@ -87,8 +85,4 @@ def grow_cluster(cluster: Cluster) -> dict[str, float]:
         figures[f"move{size}_s"] = sleepers.time_moves_s("proc:s0")
         time.sleep(MOVE_PAUSE_S)
         figures[f"crm{size}_cpu"] = 100 * many_services.measure_cores(cluster.daemon_pid(cluster.master().owner, "crm"))
-    return figures | _describe_kill(cluster, many_services.isolate(cluster))
-
-
-def _describe_kill(cluster: HacoreCluster, isolation: many_services.IsolationTimes) -> dict[str, float]:
-    return {"kill_percent": 100 * isolation.kill_s / cluster.timing().kill_s} if isolation.kill_s < inf else {}
+    return figures

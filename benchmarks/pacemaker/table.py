@@ -92,8 +92,6 @@ class FigureRow:
     others_trial: str = ""
     """The trial of the other systems, if it is not ``trial``."""
     systems: Sequence[str] = SYSTEMS
-    limit: float | None = None
-    """The target for this build's figure itself, in place of a ratio."""
 
     def list_cells(self) -> dict[str, Cell]:
         """Return what the row needs, by column."""
@@ -113,9 +111,6 @@ class FigureRow:
         return "; ".join([*parts, f"never in {missing} of {len(result.runs)}"] if missing else parts)
 
     def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
-        if self.limit is not None and (self.trial, THIS) in results:
-            own = self.score(results[self.trial, THIS])
-            return Verdict(f"{self.limit:g} {self.unit}", is_met=own is not None and own <= self.limit)
         if self.baseline is None or self.max_ratio is None:
             return Verdict()
         target = f"{self.max_ratio:g} × {'that of 3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
@@ -159,8 +154,6 @@ ROWS: tuple[Row, ...] = (
     FigureRow("planned", "traces of all that, per node", "trace_mb", "MB", 0.1, ("planned", OLD), systems=_BUILDS),
     FigureRow("full", "failover of 100 services, beyond that of one", "extra_s", "s", 0.2, _OLD_FULL, systems=_BUILDS),
     FigureRow("full", "CPU of an idle LRM with 100 services", "lrm_cpu", "%", 0.2, _OLD_FULL, systems=_BUILDS),
-    FigureRow("full", "verified kill of 100 services", "kill_percent", "% of `kill_s`", systems=_BUILDS, limit=100),
-    FigureRow("growth", "verified kill of 333 services", "kill_percent", "% of `kill_s`", systems=(THIS,), limit=100),
     *(FigureRow("growth", f"move one of {size} services", f"move{size}_s", "s", systems=(THIS,)) for size in SIZES),
     *(
         FigureRow("growth", f"CPU of an idle master with {size} services", f"crm{size}_cpu", "%", systems=(THIS,))

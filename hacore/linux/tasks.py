@@ -10,19 +10,16 @@ when a task starts:
 
 from __future__ import annotations
 
-import ctypes
 import errno
-import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
-from contextvars import ContextVar
-from functools import partial, wraps
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from functools import wraps
 from math import inf
 from queue import SimpleQueue
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Generic, ParamSpec, TypeVar
 
 from hacore.linux.clock import now_s
 
@@ -31,27 +28,6 @@ A = TypeVar("A")
 T = TypeVar("T", bound="Task")
 
 ErrorHandler = Callable[[BaseException], object]
-
-MIN_CROWD = 40
-"""This many urgent tasks share one core: passing the interpreter between cores would take longer than their work."""
-_ALL_CORES = os.sched_getaffinity(0)
-
-
-def use_all_cores() -> None:
-    """Let the calling thread, and the programs that it starts, use all cores of this process again."""
-    with suppress(OSError):
-        os.sched_setaffinity(0, _ALL_CORES)
-
-
-@contextmanager
-def _use_one_core() -> Iterator[None]:
-    """Keep the threads that are started during the block on the present core."""
-    with suppress(OSError, ValueError):
-        os.sched_setaffinity(0, {ctypes.CDLL(None).sched_getcpu()})
-    try:
-        yield
-    finally:
-        use_all_cores()
 
 
 class Task(threading.Thread):
@@ -64,19 +40,6 @@ class Task(threading.Thread):
     def __init__(self, name: str, function: Callable[[], object], on_error: ErrorHandler | None = None) -> None:
         super().__init__(name=name, target=function, daemon=True)
         self._on_error = on_error
-        self._may_begin: threading.Event | None = None
-
-    @staticmethod
-    def start_together(tasks: Sequence[Task], *, is_urgent: bool = False) -> None:
-        """Start the tasks, but call no function before all threads exist, so that they can :func:`share_calls`."""
-        all_started = threading.Event()
-        try:
-            with _use_one_core() if is_urgent and len(tasks) >= MIN_CROWD else nullcontext():
-                for task in tasks:
-                    task._may_begin = all_started
-                    task.start()
-        finally:
-            all_started.set()
 
     @property
     def has_started(self) -> bool:
@@ -91,8 +54,6 @@ class Task(threading.Thread):
             self._on_error(OSError(errno.EAGAIN, str(problem)))
 
     def run(self) -> None:
-        if self._may_begin:
-            self._may_begin.wait()
         try:
             super().run()
         except BaseException as problem:
@@ -231,19 +192,6 @@ class BackgroundWriter:
                 task()
 
 
-_reused: ContextVar[dict[Hashable, Any] | None] = ContextVar("reused", default=None)
-
-
-@contextmanager
-def reuse_shared_calls() -> Iterator[None]:
-    """During the block, give the calling thread the first result of each function with :func:`share_calls` again."""
-    token = _reused.set({})
-    try:
-        yield
-    finally:
-        _reused.reset(token)
-
-
 def share_calls(function: Callable[P, A]) -> Callable[P, A]:
     """Decorate a function: all threads that arrive during one call get the result of the next, and must not change it.
 
@@ -253,8 +201,9 @@ def share_calls(function: Callable[P, A]) -> Callable[P, A]:
     # Unlike an event, a lock wakes the waiting threads one by one, so that they do not compete for the interpreter.
     next_calls: dict[Hashable, tuple[threading.Lock, list[A]]] = {}
 
-    def join(key: Hashable, call: Callable[[], A]) -> A:
-        own = threading.Lock()
+    @wraps(function)
+    def share(*arguments: P.args, **options: P.kwargs) -> A:
+        key, own = (arguments, *options.items()), threading.Lock()
         with own:
             with joining:
                 unfinished, results = next_calls.setdefault(key, (own, []))
@@ -262,19 +211,11 @@ def share_calls(function: Callable[P, A]) -> Callable[P, A]:
                 with turn:
                     with joining:
                         del next_calls[key]
-                    results.append(call())
+                    results.append(function(*arguments, **options))
         with unfinished:
             if results:
                 return results[0]
-        return call()
-
-    @wraps(function)
-    def share(*arguments: P.args, **options: P.kwargs) -> A:
-        key, reused = (function, arguments, *options.items()), _reused.get()
-        results: dict[Hashable, A] = {} if reused is None else reused
-        if key not in results:
-            results[key] = join(key, partial(function, *arguments, **options))
-        return results[key]
+        return function(*arguments, **options)
 
     return share
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.documents.schema import InvalidNameError, check_sid
@@ -48,13 +47,6 @@ def find_driver(sid: str) -> type[ServiceDriver]:
 def create_driver(sid: str, home: Path, node: str) -> ServiceDriver:
     """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_type`."""
     return find_driver(sid)(home.resolve(), node)
-
-
-def needs_no_commands(sid: str) -> bool:
-    """Whether the service is observed through the kernel alone, so that a thread of its own would only cost time."""
-    with suppress(ServiceError):
-        return find_driver(sid).works_while_alive
-    return False
 
 
 def list_parts(sid: str, config: Config) -> list[Part]:

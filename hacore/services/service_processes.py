@@ -20,7 +20,6 @@ import os
 import signal
 from collections.abc import Collection
 from contextlib import suppress
-from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from secrets import token_hex
@@ -49,7 +48,6 @@ MARK_VARIABLE = "HACORE_SERVICE"
 _NO_PROCESS = -1, -1
 
 
-@lru_cache(8192)  # building paths would be a fifth of the time of a kill
 def service_file(home: Path, sid: str, suffix: str) -> Path:
     """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
     return home / "services" / (quote(sid, safe="") + suffix)

@@ -23,10 +23,9 @@ from hacore.admin.explain.cluster_view import ClusterView, LocalPower
 from hacore.admin.explain.conditions import WarningCode, describe_invalid_document, find_conditions
 from hacore.admin.explain.findings import Finding, fail, ok, warn
 from hacore.admin.explain.findings import FindingCode as Code
-from hacore.core.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import PAIR_KEY, Settings, dump, members_of, resources_of, settings_of
 from hacore.core.errors import OUTAGE_ADVICE
-from hacore.core.evidence.reset_forecast import forecast_reset
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
 from hacore.core.protocol.durations import Timing
@@ -103,7 +102,6 @@ FindingCodes: TypeAlias = Mapping[WarningCode, tuple[Callable[[Code, str, str], 
 OWN_FINDINGS: FindingCodes = {
     WarningCode.INVALID_DOCUMENT: (fail, Code.DOCUMENT_INVALID),
     WarningCode.SERVICE_CONFLICT: (fail, Code.CONFLICT_NOT_ADMITTED),
-    WarningCode.RESET_IF_ISOLATED: (warn, Code.ISOLATION_RESETS),
     WarningCode.AUTHORITY_SINGLE_COPY: (warn, Code.AUTHORITY_SINGLE_COPY),
     WarningCode.START_MAY_FAIL: (warn, Code.SERVICE_NOT_STARTABLE),
 }
@@ -146,7 +144,6 @@ def check_store(directory: Path, node: str) -> Iterator[Finding]:
     yield from check_registration(directory, node, seen)
     yield from _report_conditions(_add_own_prerequisites(directory, node, view), OWN_FINDINGS)
     yield from _check_timing(directory, view, took_s)
-    yield from _check_isolation(view, node)
     yield from _check_peers(directory, seen)
     yield from _check_services(directory, node, seen)
     yield from _check_fencing(directory, settings_of(seen))
@@ -185,8 +182,6 @@ def check_local_cluster(directory: Path) -> Iterator[Finding]:
     yield from _check_timing(directory, view, took_s)
     if local:
         yield from _check_local_nodes(directory, view, local)
-    for node in members_of(view.snapshot):
-        yield from _check_isolation(view, node)
 
 
 def _check_local_nodes(directory: Path, view: ClusterView, local: LocalPower) -> Iterator[Finding]:
@@ -267,23 +262,6 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Finding:
         fix = "too little headroom under load; see hacore timing --set call_timeout_s=..."
         return warn(Code.LATENCY_LITTLE_HEADROOM, text, fix)
     return ok("latency", text)
-
-
-def _check_isolation(view: ClusterView, node: str) -> Iterator[Finding]:
-    """Report whether the node is reset if it is isolated, as its LRM has found."""
-    forecast, report = forecast_reset(view.snapshot, node), CONTAINMENT_REPORT.read(view.snapshot, node)
-    if report and report.storage:
-        yield ok("isolation", f"{node} has storage that is not known to be local: {', '.join(report.storage)}")
-    if not forecast.reasons and forecast.kill_s > view.timing.kill_s:
-        times = f"{forecast.kill_s:.1f} s to kill its services, but kill_s is {view.timing.kill_s:.1f}"
-        fix = "spread the services, or raise watchdog_s; see hacore timing --set watchdog_s=..."
-        yield warn(Code.KILL_TOO_SLOW, f"{node} may be reset if it is isolated: it may need {times}", fix)
-    elif forecast.undeclared or not forecast.reasons:
-        yield ok("isolation", f"{node} {forecast.describe()[0]}")
-    if len(forecast.candidates) == len(forecast.reasons):  # otherwise the node would be reset all the same
-        for sid in forecast.candidates:
-            condition = f"if {sid} writes to no shared storage, and no other daemon works for it"
-            yield ok("isolation", f"{condition}, you can declare it: hacore set {sid} --if-isolated kill")
 
 
 def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Finding]:

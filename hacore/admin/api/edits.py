@@ -52,7 +52,7 @@ from hacore.admin.api.store_access import StoreConnection, describe_service, rea
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import Condition, WarningCode, find_conditions, find_request_warnings
 from hacore.core.documents.checks import get_part_id
-from hacore.core.documents.node_reports import CONTAINMENT_REPORT, collect_reports, reports_on_new_service
+from hacore.core.documents.node_reports import collect_reports, reports_on_new_service
 from hacore.core.documents.redaction import is_secret
 from hacore.core.documents.rules import Rule, drop_services, list_named_services
 from hacore.core.documents.schema import (
@@ -71,7 +71,6 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.detached_parts import assign_roles
-from hacore.core.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import UNSTABLE_STATES, Plan, check_stable
 from hacore.core.manager.start_order import find_dependents, start_orders_of
@@ -81,7 +80,7 @@ from hacore.node.config.machine import load_config
 
 CHECK_TIMEOUT_S = 10.0
 """How long ``add`` waits by default for the reports of the other nodes."""
-MAX_EXAMINATION_WAIT_S = 5.0
+MAX_FIRST_START_WAIT_S = 5.0
 """How long ``add`` waits for the start of a service, after which its node can examine it."""
 REMOVE_MARGIN_S = 30.0
 """How long ``remove`` waits in addition to the service's stop timeout: master and LRM act in rounds."""
@@ -142,8 +141,6 @@ class Addition(Applied):
     members: tuple[str, ...]
     node: str
     requested_state: str
-    isolation: ResetForecast | None
-    """Whether the service's node is reset if it is isolated; None in a dry run, or if the node has not reported it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -379,14 +376,12 @@ def add(
         sid, options = add_group_members(check_sid(sid), options, ips, disks)
     wanted = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options, is_new=True)
     revision = write_configuration(cluster, partial(insert_service, sid, wanted), dry_run=dry_run)
-    added, warnings, isolation = revision.new.services[sid], revision.warnings, None
+    added, warnings = revision.new.services[sid], revision.warnings
     if dry_run:
         warnings += _warn_of_services(revision, [sid])
     else:
         _await_adoption(cluster, sid, revision, check_timeout_s)
-        seen = read(cluster.store)
-        warnings += _warn_of_new_service(seen, sid)
-        isolation = forecast_reset(seen, added.node) if CONTAINMENT_REPORT.read(seen, added.node) else None
+        warnings += _warn_of_new_service(read(cluster.store), sid)
     return Addition(
         cluster,
         partial(goals.request_progress, sid),
@@ -397,7 +392,6 @@ def add(
         members=tuple(added.part_ids()),
         node=added.node,
         requested_state=added.state,
-        isolation=isolation,
     )
 
 
@@ -409,7 +403,7 @@ def insert_service(sid: str, resource: Resource, _: Snapshot, old: Configuration
 
 
 def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
-    """Wait until the nodes have searched for a new service, and its own node has examined it."""
+    """Wait until the nodes have searched for a new service, and a new unit has been started."""
 
     def mark_outdated(_: Snapshot, old: Configuration) -> Configuration:
         return old.with_service(sid, count_change(get_configured(old.services, sid), restart=False))
@@ -419,7 +413,7 @@ def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, time
         _withdraw_if_running(cluster, sid)
     if any(warning.code == WarningCode.RESTART_NEEDED for warning in revision.warnings):
         write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
-    follow(cluster, partial(goals.examination_progress, sid), min(timeout_s, MAX_EXAMINATION_WAIT_S))
+    follow(cluster, partial(goals.first_start_progress, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
 
 
 def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
@@ -440,7 +434,7 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
 
 
 def _warn_of_new_service(snapshot: Snapshot, sid: str) -> tuple[Condition, ...]:
-    advice = [WarningCode.NOT_MONITORED, WarningCode.RESET_IF_ISOLATED]
+    advice = [WarningCode.NOT_MONITORED]
     if sid in status_of(snapshot).services:
         advice.append(WarningCode.NODES_UNCHECKED)
     return find_request_warnings(ClusterView(snapshot, time_of_day_s()), {sid: advice})

@@ -14,7 +14,6 @@ from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
 from hacore.admin.explain.conditions import Condition, Subject, WarningCode, find_obstacles
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import (
-    CONTAINMENT_REPORT,
     find_last_reason,
     reports_on_new_service,
 )
@@ -22,8 +21,8 @@ from hacore.core.documents.schema import (
     UNREADABLE,
     Resource,
     ServiceRecord,
+    lrm_key,
 )
-from hacore.core.evidence.reset_forecast import forecast_reset
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, heartbeat_key
 
@@ -119,18 +118,15 @@ def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, tar
     return f"the move to {target} failed or was undone; see `hacore why moved {sid}`"
 
 
-def examination_progress(sid: str, view: ClusterView) -> Progress:
-    """Done when a new service has been examined while it runs; failed if that is not about to happen."""
-    resource = view.resources.get(sid)
-    if not resource or resource.state != "started" or not CONTAINMENT_REPORT.read(view.snapshot, resource.node):
-        return Progress("", done=False)
-    record, lrm = view.manager.services.get(sid), view.lrms[resource.node]
-    if record is None or sid in lrm.problems:
-        return Progress("", done=False)
+def first_start_progress(sid: str, view: ClusterView) -> Progress:
+    """Done unless the first start of a new unit is about to end. Only that start shows whether it has a process."""
+    resource, record = view.resources.get(sid), view.manager.services.get(sid)
+    if not resource or not record or resource.state != "started" or view.snapshot[lrm_key(resource.node)].value is None:
+        return Progress("", done=True)
+    lrm = view.lrms[resource.node]
     has_unit = any(name.startswith("unit:") for name in (sid, *resource.part_ids()))
-    if has_unit and record.request_id not in lrm.results:  # only its start shows whether a unit has a process
-        return Progress("", done=None)
-    return Progress("", done=sid not in forecast_reset(view.snapshot, resource.node).unchecked or None)
+    is_starting = sid not in lrm.problems and record.request_id not in lrm.results
+    return Progress("", done=None if has_unit and is_starting else True)
 
 
 def presence_progress(sid: str, view: ClusterView) -> Progress:

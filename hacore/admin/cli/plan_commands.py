@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
 from functools import partial, wraps
 from pathlib import Path
 from typing import IO, Any
@@ -36,8 +35,7 @@ HELP = """Preview the effect of a change or failure (dry run).
 Simulates the master on a copy of the cluster's documents, assuming that every start, stop and move succeeds. Lists the
 services that would be moved, started, stopped or recovered, refused commands, services without a node to run on, and
 services that would not leave a node in maintenance or not be recovered.
-Only consequences of the change are listed. For a node that fails or gets a service, the plan also states whether the
-node is reset if it is isolated.
+Only consequences of the change are listed.
 
 Commands that change the configuration, such as `hacore set`, have --dry-run instead, which accepts all their options.
 
@@ -230,8 +228,7 @@ def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
             text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
             yield f"    {key}: {text}" if key else f"    {text}"
     restarts = (("service", sid, "is restarted") for sid in applied.restarts)
-    without_resets = replace(applied.plan, resets={})  # no node has examined a new service yet
-    if effects := format_columns([*restarts, *format_plan(without_resets)]):
+    if effects := format_columns([*restarts, *format_plan(applied.plan)]):
         yield from ("", *effects, "")
     if dry_run and any(event.kind == "service_added" for event in applied.plan.events):
         yield "not checked: whether each node has the programs, units and devices of the new services"
@@ -268,9 +265,6 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
     for id_, reasons in sorted(result.infeasible.items()):
         for reason in reasons:
             yield "rule", id_, f"not followed: {reason}"
-    for node, forecast in result.resets.items():
-        for clause in forecast.describe():
-            yield "node", node, clause
     if not result.converged:
         yield "unstable", "", "no stable placement: services would keep moving"
 

@@ -133,7 +133,6 @@ ADD_HELP = f"""Put a service under management.
 NODE is where the service runs now, or where hacore starts it; without --node, hacore chooses one. If the service
 already runs on another node, it is not added, because it would run twice. If it already runs on NODE, it keeps running
 as it is until `hacore restart`.
-The command also reports whether NODE is reset if it is isolated.
 
 SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
 
@@ -232,8 +231,6 @@ def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any
     if options["ips"] or options["disks"]:
         summary += f"; its members: {', '.join(added.members)}"
     report_change(added, summary, dry_run=dry_run)
-    if added.isolation and added.sid not in added.isolation.vetoes:
-        click.echo(f"note: {added.node} {added.isolation.describe()[0]}", err=True)
 
 
 @click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")

@@ -269,8 +269,6 @@ compaction, the timing, corosync's timeouts, the watchdog, the clock, free disk 
 the systemd unit, services that would also be started by something else, the fence devices, and whether the other nodes
 answer. Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
 
-Also reports whether the node is reset if it is isolated, and because of which services.
-
 Run this as root on every node, before its first start and after every change.
 
 For a cluster of `hacore local up`, it checks the nodes, the master, the store, its documents and the timing.

@@ -27,7 +27,6 @@ from hacore.admin.explain.cluster_view import (
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN
 from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
-    CONTAINMENT_REPORT,
     DISK_REPORT,
     HANGS_REPORT,
     PREREQUISITES_REPORT,
@@ -44,7 +43,6 @@ from hacore.core.evidence.etcd_verdicts import (
     judge_member,
 )
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
-from hacore.core.evidence.reset_forecast import describe_reset, forecast_reset
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange, advise_refused_machine
 from hacore.core.manager.placement.filters import ROOM
@@ -268,8 +266,6 @@ class WarningCode(StrEnum):
     """The maintenance of a node waits for the service to leave."""
     NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
-    RESET_IF_ISOLATED = auto(), Subject.SERVICE, Severity.ADVICE
-    """`add`: the service is declared safe to kill, but a finding vetoes that: its node is reset if it is isolated."""
     LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `apply`: the service has data that other nodes cannot use, so its recovery fails or loses data."""
     STOP_QUEUED = auto(), Subject.SERVICE, Severity.ADVICE
@@ -994,19 +990,13 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
 
 
 def _check_node_reports(view: ClusterView) -> Iterator[Condition]:
-    """Yield what the nodes have found about services: what a start lacks, and what may survive a kill."""
+    """Yield what the nodes have found about services: what a start lacks."""
     snapshot = view.snapshot
     for node in members_of(snapshot):
         for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
             if sid in view.resources and view.rules.allows(sid, node):
                 remedy = f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule"
                 yield Condition(WarningCode.START_MAY_FAIL, sid, describe_doubtful_start(node, lack), remedy)
-        report = CONTAINMENT_REPORT.read(snapshot, node)
-        for sid, reason in forecast_reset(snapshot, node).vetoes.items():
-            remedy = f"accept that: hacore set {sid} --if-isolated reset"
-            if report and sid in report.services and not report.services[sid].survivor:
-                remedy += f"; or, if it writes to no shared storage: hacore set {sid} --no-shared-storage"
-            yield Condition(WarningCode.RESET_IF_ISOLATED, sid, f"{node} {describe_reset(reason)}", remedy)
 
 
 def _check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition]:

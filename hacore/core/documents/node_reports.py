@@ -77,22 +77,6 @@ class NodeReport(Generic[T]):
         return {} if report == published else {self.key(node): dump(report)}
 
 
-class ServiceFinding(msgspec.Struct, frozen=True):
-    """The result of examining one service on its node."""
-
-    survivor: str
-    """Why a part of it may survive a kill unnoticed; "" if it is contained."""
-    was_running: bool
-
-
-class ContainmentReport(msgspec.Struct, frozen=True):
-    """The findings of one node."""
-
-    storage: list[str]
-    """The storage that it has had since it booted, and that is not known to be local."""
-    services: dict[str, ServiceFinding]
-
-
 SIGNIFICANT_SHARE = 0.05
 """By which share of the node's size a usage must change until it is reported again."""
 
@@ -202,8 +186,6 @@ HANGS_REPORT: NodeReport[dict[str, str]] = NodeReport("hangs/", dict[str, str])
 """What hangs on the node now, by service or STATE_DISK. If a hang lasts, it becomes a defect."""
 DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
-CONTAINMENT_REPORT: NodeReport[ContainmentReport | None] = NodeReport("containment/", ContainmentReport)
-"""The findings for the forecast of resets. No decision depends on them."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
@@ -226,7 +208,6 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     DEFECTS_REPORT,
     HANGS_REPORT,
     DISK_REPORT,
-    CONTAINMENT_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     AUTHORITY_REPORT,

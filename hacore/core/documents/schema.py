@@ -12,7 +12,6 @@ update          `hacore update`, while it updates a node
 manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed
-containment/*   each node's LRM: see hacore.core.documents.node_reports
 copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.core.manager.node_checks
 defects/<node>  that node's daemons: see hacore.core.daemons.defects, also for hangs/*

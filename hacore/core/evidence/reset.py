@@ -57,10 +57,10 @@ def _explain(declaration: Declaration, survivor: str | Unknown, storage: Sequenc
         return ""
     if isinstance(storage, Unknown):
         return f"may have pending writes to {storage.text}"
-    return f"may have pending writes to {abbreviate(storage)}" if storage else ""
+    return f"may have pending writes to {_abbreviate(storage)}" if storage else ""
 
 
-def abbreviate(names: Sequence[str]) -> str:
+def _abbreviate(names: Sequence[str]) -> str:
     """Return the first name, and the number of the others."""
     return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else names[0]
 

@@ -37,7 +37,6 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.errors import RefusedError
-from hacore.core.evidence.reset_forecast import ResetForecast, forecast_reset
 from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import assume_passing
@@ -165,8 +164,6 @@ class Plan:
     """Rules that could not be followed, by id, and the reasons."""
     converged: bool
     """Whether the cluster reaches a state in which nothing changes any more."""
-    resets: Mapping[str, ResetForecast]
-    """What an isolation does to the nodes that fail, and afterwards to the nodes on which services start."""
     warnings: tuple[str, ...] = ()
     """What the documents do not show: that the store needs the node."""
     shortages: Mapping[str, str] = field(default_factory=dict)
@@ -226,8 +223,6 @@ def plan(
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     records = status_of(after).services
     starts = sorted(_list_started(after) - _list_started(before))
-    affected = {node for _, node in starts}
-    affected |= {record.node for record in status_of(before).services.values() if record.node in failed_nodes}
     unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
     blocked = find_blocked_services(after)
     homeless = {sid: rejections for sid, rejections in blocked.items() if sid in unplaced}
@@ -239,7 +234,6 @@ def plan(
         {sid: record.node for sid, record in sorted(records.items())},
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
-        {node: forecast_reset(before if node in failed_nodes else after, node) for node in sorted(affected)},
         shortages=_select_reasons(blocked, ROOM),
         waiting=dict(sorted(_find_waiting(after).items() - _find_waiting(before).items())),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),

@@ -46,7 +46,7 @@ from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
-from hacore.node.runtime.service_killer import ContainmentCollector, ServiceKiller
+from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
@@ -70,7 +70,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.workers = Workers(
             node, home, self.trace, self.emit, self.check_sleep, require_current=replicas.require_current
         )
-        killer = ServiceKiller(self.workers)
+        killer = self.killer = ServiceKiller(self.workers)
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = CheckRunner(node, self.wake)
@@ -79,7 +79,6 @@ class LrmHost(DaemonHost[Lrm]):
         collectors: list[Collector[Any]] = [
             self.disk,
             self.drills,
-            ContainmentCollector(killer.examiner),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
             PrerequisiteCollector(home),
@@ -133,6 +132,7 @@ class LrmHost(DaemonHost[Lrm]):
     def follow_round(self) -> None:
         if self.daemon.quorate:
             self.workers.follow(self.daemon.duties)
+            self.killer.record_storage(self.daemon.duties)
             for publisher in self.publishers:
                 publisher.observe(self.daemon.duties)
 

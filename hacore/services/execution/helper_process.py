@@ -24,7 +24,6 @@ from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
-from hacore.linux.tasks import use_all_cores
 from hacore.services.execution import CancelledError, current_operation, raise_if_cancelled
 
 SIGNAL_WAIT_S = 0.3
@@ -173,7 +172,6 @@ def run(
     may have been done all the same. Nothing of its process group is left, unless the kernel cannot kill it.
     """
     raise_if_cancelled()
-    use_all_cores()
     operation = current_operation()
     mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:

@@ -10,13 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, Processes, Unknown
 from hacore.core.operations.driver import Containment, NotInstalledError
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.linux import disk_flush, procfs, shared_storage
 from hacore.linux.clock import now_s
-from hacore.node.runtime.service_killer import ContainmentCollector
 from hacore.services import pending_writes
 from hacore.services.proc import ProcessDriver
 from hacore.services.service_processes import service_file
@@ -81,11 +79,10 @@ def test_software_that_is_missing_after_a_start_requires_a_reset(node: Node, mon
     assert find_reasons(node, LOCAL) == ("proc:it may not be contained: its check failed: not installed",)
 
 
-def test_report_shows_what_cannot_be_examined(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storage_that_cannot_be_examined_requires_a_reset(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_storage, "SYSFS", node.home / "unmounted")
-    report = ContainmentCollector(node.killer.examiner).collect(NodeDuties.of_started("node1", ["future:it"]))
-    assert "storage that cannot be examined" in str(report)
-    assert "its check failed" in str(report)
+    (reason,) = find_reasons(node, DECLARED)
+    assert "storage that cannot be examined" in reason
 
 
 # ------------------------------------------------------------------------------------------------------------- kill

@@ -12,11 +12,12 @@ from unittest.mock import patch
 
 import pytest
 
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.protocol.requests import CollectOutcomes, FindResetReasons, Job, Spawn
 from hacore.linux import shared_storage
 from hacore.linux.clock import now_s
 from hacore.services import pending_writes
-from tests.support.clusters.process_cluster import ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -53,26 +54,20 @@ def list_resets(cluster: ProcessCluster) -> list[str]:
 @needs_fuse
 @in_own_namespaces
 @pytest.mark.timed
-def test_nodes_are_reset_as_announced(tmp_path: Path) -> None:
+def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path) -> None:
     """All nodes lose their leases: node1 has an undeclared service, and storage vetoes a declaration on node2."""
 
-    def add(sid: str, node: str, *options: str) -> str:
-        return run_hacore(cluster.directory, "add", sid, "--node", node, "--command", "sleep 1000", *options).stderr
-
-    def await_advice(text: str) -> None:
-        cluster.wait_for(text, lambda: text in run_hacore(cluster.directory, "doctor").stdout)
+    def add(sid: str, node: str, *options: str) -> None:
+        cluster.run_ok("add", sid, "--node", node, "--command", "sleep 1000", *options)
+        cluster.run_ok("start", sid, "--wait", "60")
 
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
         mount_file_server(tmp_path / "share")
         cluster.settle()
-        because = "is reset if it is isolated, because"
-        assert f"note: node1 {because} proc:plain is not declared" in add("proc:plain", "node1", "--no-shared-storage")
-        veto = f"{because} proc:writer may have pending writes to {tmp_path}/share"
-        assert f"warning: node2 {veto}" in add("proc:writer", "node2", "--if-isolated", "kill")
-        assert veto in run_hacore(cluster.directory, "plan", "relocate", "proc:writer", "node3").stdout
-        await_advice("hacore set proc:plain --if-isolated kill")
-        await_advice("hacore set proc:writer --no-shared-storage")
-        await_advice("node3 kills its services and stays up")
+        add("proc:plain", "node1", "--no-shared-storage")
+        add("proc:writer", "node2", "--if-isolated", "kill")
+        record = cluster.directory / "nodes/node3/shared-storage"
+        cluster.wait_for("the search for storage", lambda: record.exists() and "/share" in record.read_text())
 
         with block_writes(cluster):
             os.kill(cluster.daemon_pid("node1", "crm"), signal.SIGSTOP)
@@ -113,7 +108,8 @@ def test_reason_outlasts_its_evidence_and_the_lrm_but_not_the_node(tmp_path: Pat
 @in_own_namespaces
 def test_storage_that_an_earlier_lrm_has_seen_requires_a_reset(tmp_path: Path) -> None:
     mount_file_server(tmp_path / "share")
-    Node(tmp_path).killer.examiner.find_storage()
+    Node(tmp_path).killer.record_storage(NodeDuties.of_started("node1", []))
+    wait_until((tmp_path / "shared-storage").exists)
     run_shell(f"umount {tmp_path}/share")
     (reason,) = find_reasons(Node(tmp_path), DECLARED)
     assert f"{tmp_path}/share" in reason

@@ -17,12 +17,10 @@ from hacore.core.operations import jobs
 from hacore.core.operations.driver import with_timeouts_of
 from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.linux.process_search import find_process
-from hacore.linux.tasks import MIN_CROWD, Task
 from hacore.node.runtime import workers
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.services import local_host, split_config
-from hacore.services.execution import helper_process
 from hacore.services.footprint import Footprint
 from hacore.services.proc import MAX_DELEGATING_STARTS, ProcessDriver
 from tests.support.store_locations import becomes_true
@@ -257,18 +255,6 @@ def test_subclass_of_a_self_reporting_driver_is_probed_regularly() -> None:
 
     assert ProcessDriver.works_while_alive
     assert not Extended.works_while_alive
-
-
-def test_programs_of_a_crowd_of_threads_may_use_all_cores() -> None:
-    cores, seen = os.sched_getaffinity(0), []
-
-    def count_cores() -> None:
-        seen.append((len(os.sched_getaffinity(0)), int(helper_process.run(SID, ["nproc"], 60).output)))
-
-    tasks = [Task("count", count_cores), *(Task("idle", list) for _ in range(MIN_CROWD))]
-    Task.start_together(tasks, is_urgent=True)
-    tasks[0].join()
-    assert (seen, os.sched_getaffinity(0)) == ([(1, len(cores))], cores)
 
 
 def test_monitor_that_hangs_shows_no_end_without_a_stop_by_the_same_worker(node: WorkerNode) -> None:

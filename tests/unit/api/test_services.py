@@ -12,7 +12,7 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import Progress
-from hacore.core.documents.node_reports import CONTAINMENT_REPORT, PREREQUISITES_REPORT, PRESENCE_REPORT
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT
 from hacore.core.documents.schema import COMMANDS, RULES, lrm_key
 from hacore.core.errors import (
     ArgumentError,
@@ -167,10 +167,9 @@ def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeC
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
     StartedConfigs(cluster.directory / "nodes/node1").write(NEW, {"command": "exec ./old"})
     cluster.put(heartbeat_key("node1"), {})
-    cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": ["/srv (nfs4)"], "services": {}})
     with cluster.run_master(online=frozenset({"node1", "node2"})):
-        addition = api.add(NEW, "node1", command="exec ./new", if_isolated="kill", check_timeout_s=1)
-    assert codes(addition) == ["restart_needed", "nodes_unchecked", "reset_if_isolated"]
+        addition = api.add(NEW, "node1", command="exec ./new", check_timeout_s=1)
+    assert codes(addition) == ["restart_needed", "nodes_unchecked"]
     assert {warning.subject for warning in addition.warnings} == {NEW}
 
 

@@ -150,17 +150,6 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: 
     assert code in findings_at(result, level)
 
 
-def fill_node(host: HealthyHost, count: int = 150, if_isolated: str = "kill") -> None:
-    service = {"node": "node1", "if_isolated": if_isolated, "config": {"command": "exec sleep 1"}}
-    host.cluster.put(RESOURCES, {f"proc:s{number}": service for number in range(count)})
-
-
-@pytest.mark.parametrize(("count", "if_isolated"), [(150, "reset"), (100, "kill")])
-def test_kill_that_is_short_or_not_relied_on_causes_no_warning(host: HealthyHost, count: int, if_isolated: str) -> None:
-    fill_node(host, count, if_isolated)
-    assert "kill_too_slow" not in findings_at(host.run_doctor("--json"), "warn")
-
-
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "store near the limit": ("latency_little_headroom", lambda host: host.set_write_latency(0.15)),
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
@@ -311,11 +300,6 @@ def break_local_nodes(host: HealthyHost) -> None:
     host.patch.setattr(StatusReader, "_watch_master", lambda _: (host.cluster.snapshot(), False))
 
 
-def veto_declaration(host: HealthyHost) -> None:
-    host.cluster.put(RESOURCES, {"unit:web": {"node": "node2", "if_isolated": "kill"}})
-    host.cluster.put("containment/node2", {"storage": ["/mnt/nfs"], "services": {}})
-
-
 def change_status(host: HealthyHost, **fields: object) -> None:
     host.cluster.put(STATUS, {**host.cluster.value(STATUS), **fields})
 
@@ -343,7 +327,6 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     **{code.value: ("warn", partial(use_old_etcd, health=health)) for code, health in ETCD_EXAMPLES.items()},
     "etcd_member_down": ("warn", use_old_etcd),
     "etcd_unsafe_version": ("fail", use_old_etcd),
-    "isolation_resets": ("warn", veto_declaration),
     "machine_refused": ("fail", lambda host: host.patch.setattr(Registration, "explain_refusal", lambda *_: "a clone")),
     "master_inactive": ("fail", break_local_nodes),
     "node_off": ("warn", break_local_nodes),
@@ -355,7 +338,6 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "fail",
         lambda host: host.patch.setattr(SERVICE_TYPES, "load_all", lambda: ({}, ["x is broken; uninstall it"])),
     ),
-    "kill_too_slow": ("warn", fill_node),
     "pmxcfs_member_down": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
     "pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
     "pmxcfs_unchecked": ("fail", break_pmxcfs),

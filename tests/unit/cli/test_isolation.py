@@ -1,4 +1,4 @@
-"""The declaration that a service is safe to kill: how it is written, read from version 0.1.0, and forecast."""
+"""The declaration that a service is safe to kill: how it is written, and read from version 0.1.0."""
 
 import tomllib
 from pathlib import Path
@@ -7,14 +7,10 @@ import jsonschema
 import pytest
 
 from hacore.admin.api.cluster_file import make_schema
-from hacore.core.documents.node_reports import CONTAINMENT_REPORT
 from hacore.core.documents.schema import resources_of, settings_of
-from hacore.core.evidence.reset_forecast import forecast_reset
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
-from tests.unit.cli.healthy_host import HealthyHost
 
-WEB, DB = "proc:web", "proc:db"
-CONTAINED = {"survivor": "", "was_running": True}
+WEB = "proc:web"
 
 
 def is_declared(cluster: FakeCluster) -> bool:
@@ -58,32 +54,3 @@ def test_file_of_the_first_release_declares_nothing(
     cluster.run_ok("apply", str(file))
     assert is_declared(cluster)
     assert 'if_isolated = "kill"' in cluster.run_ok("export")
-
-
-def test_declared_service_is_unchecked_until_it_was_examined_while_it_ran(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: resource("node1", if_isolated="kill")})
-    assert forecast_reset(cluster.snapshot(), "node1").unchecked == [WEB]
-    for was_running in (False, True):
-        finding = CONTAINED | {"was_running": was_running}
-        cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": [], "services": {WEB: finding}})
-        forecast = forecast_reset(cluster.snapshot(), "node1")
-        assert (forecast.reasons, forecast.unchecked) == ({}, [] if was_running else [WEB])
-
-
-@pytest.mark.parametrize(
-    ("storage", "db", "is_suggested"),
-    [
-        ([], CONTAINED, True),
-        (["/srv (nfs4)"], CONTAINED, False),
-        ([], CONTAINED | {"survivor": "it has a container"}, False),
-        ([], CONTAINED | {"was_running": False}, False),
-    ],
-)
-def test_doctor_suggests_declarations_only_if_the_node_would_stay_up(
-    host: HealthyHost, storage: list[str], db: dict[str, object], is_suggested: bool
-) -> None:
-    host.cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
-    host.cluster.put(CONTAINMENT_REPORT.key("node1"), {"storage": storage, "services": {WEB: CONTAINED, DB: db}})
-    output = host.run_doctor().stdout
-    assert "node1 is reset if it is isolated, because proc:db and 1 more are not declared" in output
-    assert (f"hacore set {WEB} --if-isolated kill" in output) == is_suggested

@@ -237,9 +237,6 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.IN_TRANSITION: in_state("request_start"),
     WarningCode.NODE_UNRESPONSIVE: Example(nodes=NODE1_LOST),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
-    WarningCode.RESET_IF_ISOLATED: Example(
-        config={"if_isolated": "kill"}, documents={"containment/node1": {"storage": ["/mnt/nfs"], "services": {}}}
-    ),
     WarningCode.STOP_QUEUED: Example(
         documents={COMMANDS: {"last_id": 1, "queue": [{"id": 1, "text": f"stop {WEB} 5"}]}}
     ),

@@ -3,11 +3,10 @@
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor
-from itertools import count
 
 import pytest
 
-from hacore.linux.tasks import reuse_shared_calls, share_calls
+from hacore.linux.tasks import share_calls
 
 
 def test_results_are_shared_and_fresh() -> None:
@@ -40,10 +39,3 @@ def test_each_thread_gets_the_error() -> None:
         for call in [pool.submit(fail) for _ in range(20)]:
             with pytest.raises(OSError):  # noqa: PT011 - it has no message
                 call.result()
-
-
-def test_results_are_reused_only_by_one_thread_and_during_the_block() -> None:
-    count_calls = share_calls(count(1).__next__)
-    with reuse_shared_calls(), ThreadPoolExecutor() as pool:
-        assert [count_calls(), pool.submit(count_calls).result(), count_calls()] == [1, 2, 1]
-    assert count_calls() == 3

@@ -2,7 +2,6 @@
 
 import os
 import threading
-from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,14 +10,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
 from hacore.core.operations.driver import Config, Containment, NotInstalledError, Part, ServiceError
 from hacore.core.operations.service import Service, is_kill_complete
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.linux.clock import now_s
-from hacore.linux.tasks import share_calls
 from hacore.node.runtime import service_killer
-from hacore.node.runtime.service_killer import Examiner, ServiceKiller
+from hacore.node.runtime.service_killer import ServiceKiller
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
@@ -118,28 +117,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNode:
 # ---------------------------------------------------------------------------------------------- reasons for a reset
 
 
-def test_commands_share_one_survey_but_a_finding_needs_a_new_one(node: FakeNode) -> None:
-    surveys = Mock(
-        side_effect=[Containment(False, "a mount of a service that has stopped since"), Containment(True, "")]
-    )
-    survey = share_calls(surveys)
-    node.findings = {"new": survey, "other": lambda: survey() and Containment(True, "")}
-    assert (node.find_reasons(JOB, OTHER), surveys.call_count) == ("", 2)
-
-
-def test_commands_without_a_finding_are_examined_in_one_thread(node: FakeNode) -> None:
-    threads: list[threading.Thread] = []
-
-    def examine() -> Containment:
-        threads.append(threading.current_thread())
-        return Containment(True, "")
-
-    node.findings = {"new": examine, "other": examine}
-    assert node.find_reasons(JOB, OTHER) == ""
-    assert threads == [threads[0]] * 2
-
-
-def test_other_types_are_examined_at_the_same_time(node: FakeNode) -> None:
+def test_services_are_examined_at_the_same_time(node: FakeNode) -> None:
     both = threading.Barrier(2)
     node.findings["new"] = lambda: Containment(True, str(both.wait(10)))
     assert node.find_reasons(replace(JOB, sid="ocf:a"), replace(JOB, sid="ocf:b")) == ""
@@ -194,6 +172,18 @@ def test_examination_that_hangs_is_a_veto(node: FakeNode) -> None:
 def test_storage_is_a_veto_for_services_that_may_write_to_it(node: FakeNode, storage: object, text: str) -> None:
     node.machine["storage"] = storage
     assert node.find_reasons(JOB, OTHER) == f"proc:a may have pending writes to {text}"
+
+
+def test_storage_is_searched_regularly_and_when_the_duties_change(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    search = Mock()
+    monkeypatch.setattr(service_killer, "BackgroundTask", lambda *_: search)
+    node.start_lrm()
+    first, second = (NodeDuties.of_started("n1", [job.sid]) for job in (JOB, OTHER))
+    for duties in (first, first, second):
+        node.killer.record_storage(duties)
+    assert [call.args for call in search.start_if_due.mock_calls] == [(0,), (service_killer.STORAGE_INTERVAL_S,), (0,)]
 
 
 def test_unfinished_start_is_undeclared_unless_it_has_a_job(node: FakeNode) -> None:
@@ -353,13 +343,3 @@ def test_stop_is_verified_like_a_kill(node: Any) -> None:
 
 def test_kill_is_complete_only_for_all_services(node: Any) -> None:
     assert not is_kill_complete(node, [JOB, OTHER], [JOB.sid], [Processes("")])
-
-
-def test_only_tasks_with_a_deadline_are_urgent(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    use_one_core = Mock(side_effect=nullcontext)
-    monkeypatch.setattr("hacore.linux.tasks.MIN_CROWD", 1)
-    monkeypatch.setattr("hacore.linux.tasks._use_one_core", use_one_core)
-    assert Examiner(node.home, "n1").find_survivors([JOB]) == {JOB.sid: ""}
-    assert use_one_core.call_count == 0
-    assert (node.find_reasons(JOB), use_one_core.call_count) == ("", 1)
-    assert (node.kill_all(JOB), use_one_core.call_count) == (True, 2)
