@@ -121,9 +121,9 @@ def _format_impact(impact: outages.Impact) -> str:
 
 
 def export_build(revision: str, directory: Path, *paths: str) -> Path:
-    """Write the package of a git revision, and these paths, into the directory; return the directory."""
+    """Write the packages of a git revision, and these paths, into the directory; return the directory."""
     archive = subprocess.run(
-        ["git", "archive", revision, "hacore", "pyproject.toml", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
+        ["git", "archive", revision, "hacore*", "pyproject.toml", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
     )
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     _register_entry_points(directory)

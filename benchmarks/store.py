@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import quantiles
 
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 
 BASELINE = "bare UPDATE commit"
 

@@ -30,11 +30,7 @@ NOT_NEEDED_FOR_SAFETY = {
         "services.check_runner",
     ),
     "they serve operators' commands, and no daemon calls them": ("node.stores.etcd_admin",),
-    "the count is for real machines with etcd, which use no other store and no emulated watchdog": (
-        "proxmox.pmxcfs*",
-        "node.stores.sqlite",
-        "node.watchdogs.emulated",
-    ),
+    "the count is for real machines with etcd, which use no other store": ("proxmox.pmxcfs*",),
 }
 """Patterns of modules below ``hacore``, by the reason."""
 

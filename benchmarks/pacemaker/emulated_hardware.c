@@ -1,5 +1,5 @@
 /* Preloaded into sbd and corosync: /dev/watchdog becomes the emulated watchdog that hacore's nodes have, too.
- * hacore/node/watchdogs/emulated.py describes the messages. A time in the future counts as the time of arrival. */
+ * hacore_lab/local/emulated_watchdog.py describes the messages. A time in the future counts as the time of arrival. */
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <string.h>

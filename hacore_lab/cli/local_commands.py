@@ -134,5 +134,5 @@ def power(directory: Path, name: str, to: str) -> None:
     Example:
       hacore local power node1 off
     """
-    node_queries.set_power(directory, name, to)
+    node_queries.call_cluster(directory, {"do": "power", "node": name, "to": to})
     click.echo(f"{name} is {to}; see `hacore status --watch`")

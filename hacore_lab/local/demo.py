@@ -24,11 +24,11 @@ from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import handle_signals, own_command
 from hacore.linux.procfs import descendants
-from hacore.node.config.directory import create, read_settings, store_path, timing_of
+from hacore.node.config.directory import create, read_settings, timing_of
 from hacore.node.runtime.supervisor import is_daemon
-from hacore.node.stores.sqlite import SqliteStore
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.event_feed import EventFeed
+from hacore_lab.local.sqlite import SqliteStore, store_path
 from hacore_lab.trace_check.checker import check
 
 NODES = ("node1", "node2", "node3")

@@ -5,6 +5,7 @@ descendants. When a node's watchdog expires, all its processes are stopped and k
 daemonised grandchildren, and nothing else; then the node is powered on again. The nodes' only connection to this
 process is the socket of their watchdog.
 
+    DIR/store.db                      the documents, unless hacore.toml selects another store
     DIR/cluster.lock                  locked (man 2 flock) while a local cluster runs here
     DIR/cluster.sock                  the operator's control socket, see LocalCluster.control
     DIR/events.jsonl                  the log, one event per line
@@ -40,7 +41,7 @@ from hacore.linux.own_process import own_command, set_realtime_priority
 from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, kill_descendants, kill_marked, reap
 from hacore.linux.unix_socket import Connection, Message, Server, serve
 from hacore.node.config.directory import create, read_members, read_settings, timing_of
-from hacore.node.watchdogs.emulated import EmulatedWatchdog
+from hacore_lab.local.emulated_watchdog import EmulatedWatchdog
 
 NODE_VARIABLE = "HACORE_NODE"
 """The environment variable of all processes of a node that contains the absolute path of the node's directory."""

@@ -13,7 +13,7 @@ from hacore.core.protocol.requests import Request
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
 from hacore.node.history.history_store import append
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.trace_writer import write_traces

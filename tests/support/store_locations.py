@@ -15,8 +15,8 @@ from typing import Protocol
 from hacore.core.protocol.requests import Committed, Conflict, Snapshot, Unavailable
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.sqlite import SqliteStore
 from hacore.proxmox.pmxcfs import PmxcfsStore
+from hacore_lab.local.sqlite import SqliteStore
 
 MAX_WAIT_S = 10.0
 """Longer than any wait between healthy processes, also on a slow and busy machine."""

@@ -118,11 +118,6 @@ def read_power(directory: Path, timeout_s: float = 10.0) -> dict[str, str]:
     return {node: machine["power"] for node, machine in machines.items()}
 
 
-def set_power(directory: Path, node: str, to: str) -> None:
-    """Switch a node "off" or "on", or "reset" it. Raises LocalClusterError."""
-    call_cluster(directory, {"do": "power", "node": node, "to": to})
-
-
 # --------------------------------------------------------------------------------------------------- fence devices
 
 QUERY_TIMEOUT_S = 20.0

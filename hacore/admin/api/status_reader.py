@@ -40,7 +40,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
-from hacore.node.config.store_backends import EtcdBackend, SqliteBackend
+from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
@@ -207,7 +207,7 @@ class StatusReader:
         try:
             return LocalPower(read_power(self._directory, timeout_s=1.0))
         except ClusterNotRunningError:
-            return None if isinstance(load_config(self._directory).store, SqliteBackend) else LocalPower({})
+            return None if load_config(self._directory).store.is_local else LocalPower({})
         except LocalClusterError:
             return LocalPower({})
 

@@ -2,12 +2,11 @@
 start.
 
     DIR/hacore.toml                   configuration of this machine, absent in a local cluster: see machine.py
-    DIR/store.db                      the documents, if they are in SQLite
     DIR/nodes/NODE/mux.sock           the node's watchdog multiplexer
     DIR/nodes/NODE/trace/DAEMON.jsonl each daemon's requests, their answers, and its decisions
     DIR/nodes/NODE/services/          locks and output of the services
 
-The additional files of a local cluster (emulated hardware, log, control socket) are described in
+The additional files of a local cluster (store, emulated hardware, log, control socket) are described in
 hacore_lab.local.emulated_cluster.
 """
 
@@ -35,10 +34,6 @@ OPERATOR_TIMEOUT_S = 2.0
 POLL_INTERVAL_S = 0.2
 TIMING_VARIABLE = "HACORE_TIMING"
 """The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
-
-
-def store_path(directory: Path) -> Path:
-    return directory / "store.db"
 
 
 TIMING_NAMES = tuple(field.name for field in fields(Timing) if field.init)

@@ -37,6 +37,7 @@ from __future__ import annotations
 import errno
 import os
 import tomllib
+from collections.abc import Sequence
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
@@ -46,16 +47,17 @@ from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
 from hacore.linux.file_access import find_exposed, is_shared
-from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend, SqliteBackend, StoreBackend
+from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend, StoreBackend
 from hacore.node.stores import Store
 from hacore.node.watchdogs import HardwareWatchdog, watchdog_info
-from hacore.node.watchdogs.emulated import EmulatedWatchdogClient
-from hacore.node.watchdogs.watchdog_device import choose_default, open_trusted
-from hacore.plugins import PluginError
+from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, open_trusted
+from hacore.plugins import PluginError, Plugins
 
 Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
 
 CONFIG_NAME = "hacore.toml"
+DEFAULT_ENGINE = "sqlite"
+"""The store of a local cluster. Like the emulated watchdog, it is a plug-in in ``hacore_lab.local``."""
 SYSTEM_DIRECTORY = Path("/etc/hacore")
 """The directory that the systemd units use."""
 
@@ -78,9 +80,11 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def open(self, home: Path, timeout_s: float) -> HardwareWatchdog:
         """Open and arm the watchdog of the node that keeps its state in ``home``. Raises OSError with
         the fix."""
-        if not self.device:
-            return EmulatedWatchdogClient.open(home / "watchdog.sock", timeout_s)
         return open_trusted(self.find_path(), timeout_s)
+
+    def resume(self, files: Sequence[int]) -> HardwareWatchdog:
+        """Continue with the open files of a multiplexer that has died. Raises OSError if the device does not answer."""
+        return LinuxWatchdog.resume(files)
 
     def find_path(self) -> Path:
         """Return the device's path. Raises OSError if there is no watchdog."""
@@ -91,6 +95,9 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         module = watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT)[0]
         advice = f"this machine has no watchdog device; run modprobe {module}"
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
+
+
+WATCHDOG_PLUGINS = Plugins("hacore.watchdogs", WatchdogDevice, "watchdog")
 
 
 class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -106,6 +113,10 @@ class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             ip_address(address)
 
 
+def _create_default_store() -> StoreBackend:
+    return STORE_ENGINES.load(DEFAULT_ENGINE)()
+
+
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The file's content."""
 
@@ -117,7 +128,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A shell command that gets events as lines of JSON on its standard input, such as `hacore -C DIR notify`."""
     accepted_risks: tuple[Risk, ...] = ()
     """Risks that `hacore doctor` does not report as failures: `plain-http`, `no-authentication`, `readable-files`."""
-    store: StoreBackend = msgspec.field(default_factory=SqliteBackend)
+    store: StoreBackend = msgspec.field(default_factory=_create_default_store)
     watchdog: WatchdogDevice = msgspec.field(default_factory=WatchdogDevice)
     peers: PeerSettings = msgspec.field(default_factory=PeerSettings)
 
@@ -129,7 +140,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def is_local(self) -> bool:
         """Whether all nodes that use this configuration are on this machine, and so are their peers."""
-        return isinstance(self.store, SqliteBackend) or not (self.node or self.watchdog.device)
+        return self.store.is_local or not (self.node or self.watchdog.device)
 
 
 def has_authority(directory: Path) -> bool:
@@ -143,8 +154,10 @@ def load_config(directory: Path) -> Config:
 
 
 def load_watchdog(directory: Path) -> WatchdogDevice:
-    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError."""
-    return _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].watchdog
+    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError or PluginError."""
+    configured = _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].watchdog
+    # A real device is no plug-in, because the search for entry points would add to the multiplexer's locked memory.
+    return configured if configured.device else WATCHDOG_PLUGINS.load("emulated")()
 
 
 def _read_file(directory: Path) -> bytes:
@@ -173,8 +186,6 @@ def find_exposure(directory: Path) -> tuple[str, str] | None:
 def parse_config(text: bytes | str, path: Path) -> Config:
     """Parse ``text``, the current or future content of the file ``path``. Raises ConfigError."""
     config, store = _parse_without_store(text, path)
-    if store is None:
-        return config
     if not isinstance(store, dict) or not isinstance(engine := store.pop("engine", None), str):
         raise ConfigError(f'{path}: [store] needs an engine, such as engine = "etcd"')
     try:
@@ -184,11 +195,11 @@ def parse_config(text: bytes | str, path: Path) -> Config:
 
 
 def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]:
-    """Return the configuration with the default store, and the unchecked section ``[store]``."""
+    """Return the configuration with a placeholder for the store, and the unchecked section ``[store]``."""
     try:  # not with msgspec.toml, which imports the parser on first use: a spare multiplexer must have it before
         content = tomllib.loads(text if isinstance(text, str) else text.decode())
-        store = content.pop("store", None)
-        return msgspec.convert(content, Config), store
+        store = content.get("store", {"engine": DEFAULT_ENGINE})
+        return msgspec.convert({**content, "store": {}}, Config), store
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, msgspec.ValidationError) as problem:
         raise ConfigError(f"{path}: {problem}") from None
 

@@ -12,12 +12,14 @@ from msgspec.structs import replace
 
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.durations import PRESETS, CallTimeout
-from hacore.linux.file_access import make_private_directory
+from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins
 
 if TYPE_CHECKING:
     from hacore.node.stores.etcd_admin import EtcdUser
+
+SYSFS = Path("/sys")
 
 
 class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,6 +35,8 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     aligns_rounds: ClassVar[bool] = False
     """Whether the idle daemons of all nodes take turns, which lets a failover begin sooner. All LRMs then write at the
     same moment, so simultaneous writes must not delay each other."""
+    is_local: ClassVar[bool] = False
+    """Whether only processes of one machine can use the store, so that all nodes are on that machine."""
 
     @abstractmethod
     def open(self, directory: Path, timeout_s: float) -> Store:
@@ -52,30 +56,9 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Whether there is a store. Also true if that cannot be determined without a call to it."""
         return True
 
-
-class SqliteBackend(StoreBackend, frozen=True):
-    """One file in the cluster's directory."""
-
-    def make(self, directory: Path) -> None:
-        from hacore.node.stores.sqlite import SqliteStore
-
-        if not (directory / "store.db").exists():
-            make_private_directory(directory)
-            SqliteStore.create(directory / "store.db")
-
-    def open(self, directory: Path, timeout_s: float) -> Store:
-        from hacore.node.stores.sqlite import SqliteStore
-
-        return SqliteStore(directory / "store.db", timeout_s)
-
-    def exists(self, directory: Path) -> bool:
-        try:
-            (directory / "store.db").stat()
-        except (FileNotFoundError, NotADirectoryError):
-            return False
-        except OSError:  # opening the store will report it
-            pass
-        return True
+    def identify_place(self, directory: Path) -> tuple[str, list[str], str]:
+        """Return what distinguishes a node from its clones: the firmware's id, the MAC addresses and the directory."""
+        return read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(directory.resolve())
 
 
 class EtcdBackend(StoreBackend, frozen=True):

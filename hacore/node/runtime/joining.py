@@ -10,7 +10,6 @@ memory than all of :mod:`hacore.node.runtime.supervisor`. So the process then ex
 from __future__ import annotations
 
 import json
-import os
 import socket
 import subprocess
 import sys
@@ -33,22 +32,13 @@ from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
-from hacore.linux.hardware import read_firmware_id, read_mac_addresses
-from hacore.node.config.directory import (
-    OPERATOR_TIMEOUT_S,
-    TIMING_VARIABLE,
-    read_documents,
-    require_readable_timing,
-    store_path,
-)
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S, TIMING_VARIABLE, read_documents, require_readable_timing
 from hacore.node.config.machine import ConfigError, WatchdogDevice, load_config, load_watchdog, open_store, state_path
-from hacore.node.config.store_backends import SqliteBackend
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 from hacore.node.stores import Store, StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, is_trusted
 
-SYSFS = Path("/sys")
 MODPROBE_TIMEOUT_S = 10.0
 
 
@@ -57,11 +47,7 @@ def identify_machine(directory: Path, node: str) -> MachineBoot:
     # Containers share the boot id. They differ in their network, or in the file that excludes a second `hacore node`.
     places = (Path("/proc/self/ns/net"), state_path(directory, node) / "node.lock")
     instance = "/".join([boot_id(), *(str(path.stat().st_ino) for path in places if path.exists())])
-    hostname, resolved = socket.gethostname(), directory.resolve()
-    if isinstance(load_config(directory).store, SqliteBackend):  # one machine, whose nodes may move with their store
-        relative = os.path.relpath(resolved, store_path(directory).resolve().parent)
-        return MachineBoot(instance, hostname, "local", [], relative)
-    return MachineBoot(instance, hostname, read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(resolved))
+    return MachineBoot(instance, socket.gethostname(), *load_config(directory).store.identify_place(directory))
 
 
 def try_to_register(directory: Path, registration: Registration) -> bool:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.errors import HacoreError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     Clock,
@@ -135,18 +136,22 @@ def run_watchdog_mux(
     It dies with ``init_pid``, unless that is 0. ``descriptors`` are those of the record that the parent keeps. A spare
     first waits until it is needed. By then pip may be replacing the files, so nothing may be imported from here on.
     """
-    if is_spare and not wait_until_needed():
-        return
+    if is_spare:
+        with suppress(HacoreError):  # reported below, if the file is still wrong then
+            load_watchdog(directory)  # imports the plug-in, if there is one
+        if not wait_until_needed():
+            return
     if init_pid:
         die_with_parent(init_pid)
     threading.stack_size(STACK_BYTES)
     home = state_path(directory, node)
     make_private_directory(home)
-    record = MultiplexerRecord(SurvivingRecord.inherit(descriptors) if descriptors else SurvivingRecord.create())
+    watchdog = load_watchdog(directory)
+    kept = SurvivingRecord.inherit(descriptors) if descriptors else SurvivingRecord.create()
+    record = MultiplexerRecord(kept, watchdog.resume)
     # With clients left, the watchdog must be fed soon, and the store may not answer in time.
     timing = record.left.timing if record.left else read_timing(directory)
     with ProcessLock(home / "watchdog.lock"):
-        watchdog = load_watchdog(directory)
         _serve_clients(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), record)
 
 

@@ -15,11 +15,9 @@ from __future__ import annotations
 
 import selectors
 import socket
-import stat
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from os import fstat
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,8 +30,6 @@ from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.unix_socket import Connection, Server, SocketClient, connect, get_number
 from hacore.node.watchdogs import HardwareWatchdog
-from hacore.node.watchdogs.emulated import EmulatedWatchdogClient
-from hacore.node.watchdogs.watchdog_device import LinuxWatchdog
 
 MAX_UNANSWERED = 64
 """The most unanswered messages per client. Clients wait for each answer, or time out, before they send the next
@@ -257,15 +253,16 @@ class MultiplexerRecord:
     """What a killed multiplexer leaves to the next one: deadlines, the open watchdog, and its clients' connections.
 
     So clients notice at most that an answer is missing. The node's main process keeps the record. If that is killed as
-    well, the hardware resets the machine. Raises OSError if a watchdog that was left open does not answer.
+    well, the hardware resets the machine. ``resume`` continues with the files of a watchdog that was left open, and
+    raises OSError if that does not answer.
     """
 
-    def __init__(self, record: SurvivingRecord) -> None:
+    def __init__(self, record: SurvivingRecord, resume: Callable[[Sequence[int]], HardwareWatchdog]) -> None:
         self._record = record
-        self.left = self._read()
+        self.left = self._read(resume)
         """What a killed multiplexer has left, if it had clients."""
 
-    def _read(self) -> LeftClients | None:
+    def _read(self, resume: Callable[[Sequence[int]], HardwareWatchdog]) -> LeftClients | None:
         data, files = self._record.read()
         if not data:
             return None
@@ -276,7 +273,7 @@ class MultiplexerRecord:
             Timing.from_settings(content.timing),
             content.deadlines,
             connections,
-            _resume_watchdog(files[:first]),
+            resume(files[:first]),
         )
 
     def write(
@@ -291,8 +288,3 @@ class MultiplexerRecord:
     def clear(self) -> None:
         """Leave nothing. This must come before the watchdog is closed, because only the last close disarms it."""
         self._record.clear()
-
-
-def _resume_watchdog(files: Sequence[int]) -> HardwareWatchdog:
-    is_emulated = stat.S_ISSOCK(fstat(files[0]).st_mode)
-    return EmulatedWatchdogClient.resume(files) if is_emulated else LinuxWatchdog.resume(files)

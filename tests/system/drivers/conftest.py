@@ -9,8 +9,8 @@ import pytest
 
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.sqlite import SqliteStore
 from hacore.services import service_processes
+from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.testing import ServiceCalls
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse

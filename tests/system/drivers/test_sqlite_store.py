@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.requests import Committed, Document, Unavailable
-from hacore.node.stores import Store, StoreError, sqlite
-from hacore.node.stores.sqlite import SqliteStore
+from hacore.node.stores import Store, StoreError
+from hacore_lab.local import sqlite
+from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 NOBODY_UID = 65534

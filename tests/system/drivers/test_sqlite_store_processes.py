@@ -16,14 +16,15 @@ from typing import Any
 import pytest
 
 from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
-from hacore.node.stores import Store, sqlite
-from hacore.node.stores.sqlite import SqliteStore
+from hacore.node.stores import Store
+from hacore_lab.local import sqlite
+from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
 
 CHILD = """
 import os, signal, sqlite3, sys, time
 from pathlib import Path
-from hacore.node.stores import sqlite
+from hacore_lab.local import sqlite
 from hacore.core.protocol.requests import Committed
 
 def on_statement(act):

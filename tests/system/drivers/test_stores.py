@@ -213,8 +213,9 @@ def test_has_changed_reports_writes_of_this_process(store: Store) -> None:
 CHILD = """
 import os, signal, sys, time
 from pathlib import Path
-from hacore.node.stores import etcd, sqlite
+from hacore.node.stores import etcd
 from hacore.proxmox import pmxcfs
+from hacore_lab.local import sqlite
 from hacore.core.protocol.requests import Committed
 
 store, name = eval(sys.argv[1]), sys.argv[2]

@@ -61,7 +61,7 @@ mkdir -p etc/hacore usr/lib/python3/dist-packages
 printf '#!/bin/sh\\nexec python3 -P -m hacore "$@"\\n' > usr/local/bin/hacore
 chmod +x usr/local/bin/hacore
 mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
-cp -ru srv/hacore/hacore "$metadata"/*.dist-info usr/lib/python3/dist-packages/
+cp -ru srv/hacore/hacore* "$metadata"/*.dist-info usr/lib/python3/dist-packages/
 cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
 mkdir -p srv/shared && mount --bind "$shared" srv/shared
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hacore.linux.file_locks import lock_holder_pid
-from hacore.node.config.directory import store_path
 from hacore_lab.local.demo import TIMING
+from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import (
     MAX_WAIT_S,
     ROOT,

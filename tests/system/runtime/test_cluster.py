@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import lrm_of, resources_of
-from hacore.node.config.directory import create, read_members, read_settings, store_path
-from hacore.node.stores.sqlite import SqliteStore
+from hacore.node.config.directory import create, read_members, read_settings
 from hacore_lab.local.demo import SERVICES, TIMING
+from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
 from tests.support.needs import needs, needs_priority
 

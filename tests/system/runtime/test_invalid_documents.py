@@ -11,7 +11,7 @@ import pytest
 
 from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
-from hacore.node.config.directory import store_path
+from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import ProcessCluster
 
 NOT_UTF8 = r'"M\udcfcller"'

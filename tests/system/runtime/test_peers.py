@@ -22,7 +22,7 @@ from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
-from hacore.node.config.directory import create, store_path
+from hacore.node.config.directory import create
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import (
@@ -36,7 +36,7 @@ from hacore.node.runtime.lease_messages import (
     ping_peers,
     request_round,
 )
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)

@@ -12,7 +12,7 @@ import pytest
 
 from hacore.core.documents.schema import lrm_of
 from hacore.linux.file_locks import lock_holder_pid
-from hacore.node.config.directory import store_path
+from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 
 pytestmark = pytest.mark.slow

@@ -119,7 +119,7 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
     for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
         modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
         assert modules[-1] == "hacore.node.runtime.multiplexer_host"
-        assert not {"click", "importlib.metadata", "ssl"} & set(modules)
+        assert not {"click", "hacore_lab", "importlib.metadata", "ssl"} & set(modules)
 
 
 @needs_fuse

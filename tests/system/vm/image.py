@@ -111,7 +111,8 @@ def _add_programs(tree: Path, files: Iterable[Path]) -> None:
 
 def _add_hacore(tree: Path) -> None:
     """Add hacore, the init program, and the kernel's modules for the watchdogs, the disk and the network."""
-    shutil.copytree(ROOT / "hacore", tree / "app" / "hacore", ignore=_excluded_names)
+    for package in ("hacore", "hacore_lab"):  # the second has the store of a single machine
+        shutil.copytree(ROOT / package, tree / "app" / package, ignore=_excluded_names)
     write_metadata(tree / "app", "hacore", (ROOT / "pyproject.toml").read_text())
     compile_tree(tree)
     init = tree / "init"

@@ -19,7 +19,7 @@ from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, L
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]

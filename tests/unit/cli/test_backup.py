@@ -10,7 +10,7 @@ from hacore.admin.api.setup.backup import read_backup, write_documents
 from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.node.config.machine import load_config
-from hacore.node.config.store_backends import SqliteBackend
+from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.test_create import run_hacore
 
 TWO_NODES = ("create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")

@@ -8,7 +8,7 @@ from hacore.admin.api.goals import disarm_progress, evacuation_progress
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.core.protocol.requests import JSON, Document, Snapshot, Unavailable
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
 
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}

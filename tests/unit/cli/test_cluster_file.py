@@ -13,7 +13,7 @@ import pytest
 from hacore.core.documents.schema import RULES, resources_of, status_of
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
 from tests.unit.cli.test_fencing import agents
 

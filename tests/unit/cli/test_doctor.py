@@ -20,14 +20,13 @@ from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.node.config.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.config.store_backends import SqliteBackend
 from hacore.node.stores import StoreError, etcd
 from hacore.node.stores.etcd_admin import EtcdMemberSpace, SpaceReport
-from hacore.node.stores.sqlite import SqliteStore
 from hacore.proxmox.backend import CorosyncError, CorosyncTimeouts
 from hacore.proxmox.pmxcfs import PmxcfsStore
 from hacore.proxmox.pmxcfs_worker import ProcessGroup
 from hacore.services.registry import SERVICE_TYPES
+from hacore_lab.local.sqlite import SqliteBackend, SqliteStore
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.healthy_host import HealthyHost, findings_at

@@ -10,7 +10,7 @@ import pytest
 
 from hacore.core.documents.schema import SETTINGS, STATUS
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import FakeCluster

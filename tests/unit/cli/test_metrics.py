@@ -18,8 +18,8 @@ from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
 from hacore.core.documents.schema import STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.config.store_backends import SqliteBackend
 from hacore.node.stores import Store, StoreError
+from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.fake_cluster import FakeCluster, make_report
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z]+="(?:[^"\\\n]|\\.)*",?)*)\})? ([0-9.e+-]+)\Z')

@@ -18,7 +18,7 @@ from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Problem, Unavailable
 from hacore.linux.clock import time_of_day_s
-from hacore.node.stores.sqlite import SqliteStore
+from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
 
 RECORDS: dict[str, dict[str, Any]] = {

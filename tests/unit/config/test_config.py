@@ -19,6 +19,7 @@ from hacore.node.config.machine import (
     ConfigError,
     WatchdogDevice,
     load_config,
+    load_watchdog,
     open_store,
     state_path,
 )
@@ -156,7 +157,7 @@ def test_etcd_election_kills_no_healthy_service() -> None:
 def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", tmp_path)
     with pytest.raises(FileNotFoundError):
-        load_config(tmp_path).watchdog.open(tmp_path, 5.0)  # the emulated one, which does not run here
+        load_watchdog(tmp_path).open(tmp_path, 5.0)  # the emulated one, which does not run here
     assert WatchdogDevice("/dev/watchdog7").find_path() == Path("/dev/watchdog7")
     with pytest.raises(OSError, match="no watchdog device; run modprobe softdog"):
         WatchdogDevice("auto").find_path()

@@ -16,7 +16,7 @@ import pytest
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import SocketClient, connect, serve
 from hacore.node.watchdogs import HardwareWatchdog
-from hacore.node.watchdogs.emulated import EmulatedWatchdog, EmulatedWatchdogClient
+from hacore_lab.local.emulated_watchdog import EmulatedWatchdog, EmulatedWatchdogClient
 
 ROOT = Path(__file__).parents[3]
 
@@ -115,7 +115,7 @@ def test_invalid_timeout_is_refused(watchdog_thread: WatchdogThread, timeout_s: 
 def test_killed_client_leaves_watchdog_armed_and_unavailable(watchdog_thread: WatchdogThread) -> None:
     program = (
         "import sys, time; from pathlib import Path\n"
-        "from hacore.node.watchdogs.emulated import EmulatedWatchdogClient\n"
+        "from hacore_lab.local.emulated_watchdog import EmulatedWatchdogClient\n"
         "client = EmulatedWatchdogClient.open(Path(sys.argv[1]), 60.0); print(flush=True); time.sleep(600)"
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT)}

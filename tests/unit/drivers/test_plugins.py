@@ -91,7 +91,7 @@ def test_process_imports_only_the_drivers_that_it_uses() -> None:
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
     types = {entry.module for entry in entry_points(group="hacore.services")}
     assert types & set(loaded.split()) == {"hacore.services.proc"}
-    assert not re.findall(r"stores\.(?:etcd|pmxcfs|sqlite)", loaded)
+    assert not re.findall(r"stores\.(?:etcd|pmxcfs)|hacore_lab", loaded)
 
 
 @pytest.mark.thorough

@@ -23,9 +23,9 @@ from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.operations.service import Service
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import WHOLE, Document, Snapshot
-from hacore.node.config.store_backends import SqliteBackend
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
+from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report, resource
 

@@ -16,8 +16,9 @@ from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.node.config.credentials import create_credentials
-from hacore.node.config.store_backends import EtcdBackend, SqliteBackend
+from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import AuthorityCollector
+from hacore_lab.local.sqlite import SqliteBackend
 from tests.support.etcd.stand_in import write_store_config
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster

@@ -16,8 +16,8 @@ from hacore.node.history.history_store import append, read_history
 from hacore.node.reports.history_writer import IncidentKeeper
 from hacore.node.stores import Store
 from hacore.node.stores.encoding import encode_value
-from hacore.node.stores.sqlite import SqliteStore
 from hacore.node.trace.incident_files import DAYS_KEPT, LATEST_KEPT, copy_traces, find_copies
+from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import read_snapshot
 
 

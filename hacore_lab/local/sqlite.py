@@ -29,9 +29,11 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TypeAlias, TypeVar
+from typing import ClassVar, TypeAlias, TypeVar
 
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.linux.file_access import make_private_directory
+from hacore.node.config.store_backends import StoreBackend
 from hacore.node.stores import StoreError
 from hacore.node.stores.encoding import DocumentDecoder, encode_key, encode_value, prefix_range
 
@@ -378,3 +380,35 @@ def _error_code(error: sqlite3.DatabaseError) -> int:
     """The primary result code; -1 if the error is not SQLite's."""
     code: int = getattr(error, "sqlite_errorcode", -1)
     return code & 0xFF if code >= 0 else -1
+
+
+def store_path(directory: Path) -> Path:
+    """Return the store's file in a cluster's directory."""
+    return directory / "store.db"
+
+
+class SqliteBackend(StoreBackend, frozen=True):
+    """One file in the cluster's directory."""
+
+    is_local: ClassVar[bool] = True
+
+    def make(self, directory: Path) -> None:
+        if not store_path(directory).exists():
+            make_private_directory(directory)
+            SqliteStore.create(store_path(directory))
+
+    def open(self, directory: Path, timeout_s: float) -> SqliteStore:
+        return SqliteStore(store_path(directory), timeout_s)
+
+    def exists(self, directory: Path) -> bool:
+        try:
+            store_path(directory).stat()
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        except OSError:  # opening the store will report it
+            pass
+        return True
+
+    def identify_place(self, directory: Path) -> tuple[str, list[str], str]:
+        """Identify only the directory, relative to the file, because a local cluster may be moved with its store."""
+        return "local", [], os.path.relpath(directory.resolve(), store_path(directory).resolve().parent)

@@ -30,6 +30,7 @@ from pathlib import Path
 
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Connection, Message, Server, SocketClient, connect, get_number
+from hacore.node.config.machine import WatchdogDevice
 
 SHORTEST_TIMEOUT_S = 0.1
 ANSWER_TIMEOUT_S = 1.0
@@ -134,12 +135,6 @@ class EmulatedWatchdogClient:
             raise
         return cls(client)
 
-    @classmethod
-    def resume(cls, files: Sequence[int]) -> EmulatedWatchdogClient:
-        """Continue with the :attr:`files` of a process that has died."""
-        (connection,) = files
-        return cls(SocketClient(socket.socket(fileno=connection)))
-
     @property
     def description(self) -> str:
         """A description for operators."""
@@ -175,3 +170,14 @@ class EmulatedWatchdogClient:
                 client.send({"do": "magic"}, ANSWER_TIMEOUT_S)
             finally:
                 client.close()
+
+
+class EmulatedDevice(WatchdogDevice, frozen=True):
+    """The watchdog of a node whose ``hacore.toml`` names no device. The multiplexer finds it by its entry point."""
+
+    def open(self, home: Path, timeout_s: float) -> EmulatedWatchdogClient:
+        return EmulatedWatchdogClient.open(home / "watchdog.sock", timeout_s)
+
+    def resume(self, files: Sequence[int]) -> EmulatedWatchdogClient:
+        (connection,) = files
+        return EmulatedWatchdogClient(SocketClient(socket.socket(fileno=connection)))
