@@ -25,7 +25,7 @@ import math
 import os
 import re
 import signal
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -34,7 +34,6 @@ from typing import Any, ClassVar, NamedTuple
 from hacore.core.documents.schema import STALE_LOCKS
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.evidence.verdicts import YES, judge_end
 from hacore.core.operations.driver import (
     Config,
@@ -44,11 +43,9 @@ from hacore.core.operations.driver import (
     Migratable,
     MoveFailedError,
     NoSuchServiceError,
-    NotProvisionedError,
     Registered,
     ServiceError,
     Starters,
-    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -363,30 +360,6 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
             return f"{text}, so a recovery on {targets} loses all changes since the last replication"
         return f"{text}, so it is recovered on {targets} only with recover_from_replica=true, which may lose data"
 
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield Proxmox's tool, and the guest's bridges and paths. All nodes share its configuration."""
-        yield Requirement("program", self.tool, is_certain=True)
-        for key, value in self._read_settings(sid, self._find_node(sid)).items():
-            options = _parse_options(value)
-            if "bridge" in options:
-                yield Requirement("path", f"/sys/class/net/{options['bridge']}", is_certain=True)
-            elif DISK_KEY.fullmatch(key) and _name_volume(options).startswith("/"):
-                yield Requirement("device", _name_volume(options), is_certain=True)
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check that this node's storages have the guest's volumes, including the images of CDs."""
-        settings = self._read_settings(sid, self._find_node(sid))
-        for key in filter(DISK_KEY.fullmatch, settings):
-            volume = _name_volume(_parse_options(settings[key]))
-            if re.match(r"[^/]+:", volume) and not self._has_volume(sid, volume):
-                raise NotProvisionedError(f"{sid}: its volume {volume} is missing")
-        if devices := [key for key in settings if re.fullmatch(r"(hostpci|usb|dev|virtiofs)\d+", key)]:
-            raise UnverifiableError(f"{sid}: only a start shows whether this node has its device {devices[0]}")
-
-    def _has_volume(self, sid: str, volume: str, *options: str) -> bool:
-        content = f"/nodes/{self.node}/storage/{volume.partition(':')[0]}/content"
-        return volume in {entry["volid"] for entry in _query(sid, content, *options)}
-
     def _list_local_disks(self, sid: str, node: str) -> dict[str, bool]:
         """Return the volumes and paths that are not shared, each with whether replication includes it."""
         disks = {}
@@ -411,7 +384,8 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         if not (all(disks.values()) and self.node in _list_replica_nodes(sid)):
             raise ServiceError(f"{text}, and are not all replicated to {self.node}")
         for disk in disks:
-            if not self._has_volume(sid, disk, "--vmid", _guest_id(sid)):
+            content = f"/nodes/{self.node}/storage/{disk.partition(':')[0]}/content"
+            if disk not in {entry["volid"] for entry in _query(sid, content, "--vmid", _guest_id(sid))}:
                 raise ServiceError(f"{text}, and {self.node} has no replica of {disk}")
 
     # ----------------------------------------------------------------------------------------------- querying Proxmox

@@ -9,20 +9,18 @@ from __future__ import annotations
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
 from hacore.core.documents.node_reports import Link, ReplicaReport
 from hacore.core.evidence.observations import Observations, PendingStart, Report
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.operations.driver import (
     Config,
     Containment,
     Inspectable,
     Lockable,
-    NotProvisionedError,
     Replicated,
     ServiceError,
     Starters,
@@ -110,18 +108,6 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
             raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
         _require_safe(sid, files, _read_state(sid))
-
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield the resource's configuration, without the comments that name this node, and its devices."""
-        lines = [line for line in _read_files(sid).splitlines() if not line.lstrip().startswith("#")]
-        yield Requirement("value", "its DRBD configuration", value="\n".join(lines))
-        yield from (Requirement("provided", f"/dev/drbd{minor}") for minor in _read_state(sid)["device minor"])
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check that this node's replica is connected and up to date."""
-        replica = self.read_replica(sid, config)
-        if not (replica and replica.is_current and replica.link == "connected"):
-            raise NotProvisionedError(f"{sid}: its replica is not connected and up to date; see `hacore status`")
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the role of the resource, and a promotion that is in progress."""

@@ -29,7 +29,6 @@ from xml.etree.ElementTree import Element
 from msgspec import Meta
 
 from hacore.core.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
     Config,
@@ -43,7 +42,6 @@ from hacore.core.operations.driver import (
     NotProvisionedError,
     ServiceError,
     Starters,
-    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -290,37 +288,11 @@ class LibvirtDriver(Inspectable, Lockable, Migratable):
                 advice = "run `virsh secret-define` and `virsh secret-set-value`"
                 raise NotProvisionedError(f"{sid}: libvirt lacks the secret {secret}, or its value; {advice}")
 
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield the guest's file, and the disks, bridges and firmware that it names."""
-        yield Requirement("file", str(config["file"]), is_certain=True)
-        domain = _read_file(sid, config)
-        for source in (*domain.findall("devices/disk/source"), *domain.findall("devices/filesystem/source")):
-            if path := source.get("file") or source.get("dev") or source.get("dir"):
-                yield Requirement("device", path, is_certain=not source.get("startupPolicy"))
-        for source in domain.findall("devices/interface/source"):
-            if interface := source.get("bridge") or source.get("dev"):
-                yield Requirement("path", f"/sys/class/net/{interface}", is_certain=True)
-        for element in ("devices/emulator", "os/loader", "os/kernel", "os/initrd"):
-            if path := domain.findtext(element, "").strip():
-                yield Requirement("path", path, is_certain=True)
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check that libvirt answers, and has the guest's type, networks and volumes."""
-        domain = _read_file(sid, config)
-        _virsh(sid, "domcapabilities", "--virttype", domain.get("type", "qemu"))
-        for source in domain.findall("devices/interface/source[@network]"):
-            if (network := source.attrib["network"]) not in _virsh(sid, "net-list", "--name").splitlines():
-                raise NotProvisionedError(f"{sid}: its network is not active; run `virsh net-start {network}`")
-        for source in domain.findall("devices/disk/source[@pool][@volume]"):
-            _virsh(sid, "vol-path", "--pool", source.attrib["pool"], "--vol", source.attrib["volume"])
-        if domain.findall("devices/disk[@type='network']") or domain.findall("devices/hostdev"):
-            raise UnverifiableError(f"{sid}: only a start shows whether it gets its network disks and host devices")
-
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return the first data that another node would miss, find without the last writes, or fail to write."""
-        return next(self.list_risks(sid, config), "")
+        return next(self._list_risks(sid, config), "")
 
-    def list_risks(self, sid: str, config: Config) -> Iterator[str]:
+    def _list_risks(self, sid: str, config: Config) -> Iterator[str]:
         domain = _read_file(sid, config)
         live = _read_status(sid, config).domain if _find_processes(sid, config) else None
         if live is not None and (unlisted := _list_images(live) - _list_images(domain)):

@@ -193,16 +193,6 @@ def _find_owners(database: Path, _version: tuple[int, int], files: tuple[str, ..
     return frozenset(owners)
 
 
-def list_conffiles(file: str) -> list[str]:
-    """Return the configuration files of the package that has this file; none without dpkg."""
-    database, conffiles = _locate_dpkg(), list[str]()
-    with suppress(FileNotFoundError):
-        for package in _find_owners(database, _identify_status(database), (file,)):
-            for listing in (*database.glob(f"info/{package}.conffiles"), *database.glob(f"info/{package}:*.conffiles")):
-                conffiles += re.findall(r"^/.*", listing.read_text(), re.MULTILINE)
-    return conffiles
-
-
 def _is_machine_stopping(sid: str) -> bool:
     with suppress(ServiceError):
         return systemctl.call(sid, "show", "--property=SystemState", "--value").strip() == "stopping"

@@ -40,26 +40,23 @@ from hacore.core.evidence.observations import (
     Software,
     Unknown,
 )
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.evidence.verdicts import NO, YES, judge_end
 from hacore.core.operations.driver import (
     Config,
     Containment,
     Inspectable,
     NotInstalledError,
-    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
     StartRefusedError,
-    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import open_private
-from hacore.services import footprint, held_resources, requirements, starters
+from hacore.services import footprint, held_resources, starters
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.services.footprint import Footprint
 from hacore.services.service_processes import ServiceProcesses, service_file
@@ -155,30 +152,6 @@ def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
     is_bind = not {"bind", "rbind"}.isdisjoint(parameters.get("options", "").split(","))
     is_share = device.startswith("//") and not _name_path(device).startswith("/dev/")
     return is_bind or is_share or not _name_disk(device).startswith("/")
-
-
-_USER_PARAMETERS = {"user", "pgdba", "named_user", "tomcat_user"}
-_PROVIDED_PATHS = {
-    "Filesystem": {"directory": "{}"},
-    "LVM": {"volgrpname": "/dev/{}"},
-    "LVM-activate": {"vgname": "/dev/{}"},
-    "Raid1": {"raiddev": "{}"},
-    "ZFS": {"pool": "/{}"},
-    "crypt": {"crypt_dev": "/dev/mapper/{}"},
-    "iscsi": {"target": "/dev/disk/by-path"},
-    "mdraid": {"md_dev": "{}"},
-    "symlink": {"link": "{}"},
-}
-"""By agent and parameter: the path that exists only while the service runs."""
-
-
-def _list_storage(agent: str, parameters: Mapping[str, str]) -> Iterator[Requirement]:
-    """Yield the paths that an agent provides, and the disks that it needs."""
-    for name, value in parameters.items():
-        if pattern := _PROVIDED_PATHS.get(agent, {}).get(name):
-            yield Requirement("provided", pattern.format(value))
-        elif _PARAMETERS.get(agent, {}).get(name) is _name_disk and not _can_mount_twice({"device": value}):
-            yield Requirement("device", value if value.startswith("/") else _name_disk(value), is_certain=True)
 
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
@@ -297,41 +270,6 @@ class OcfDriver(Inspectable, Packaged):
         agent = _agent_path(sid, config)
         values = map(str, _check_parameters(sid, config).values())
         return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
-
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield the agent, its secrets, and the disks, files and users that its parameters or their defaults name."""
-        agent, parameters = _agent_path(sid, config), _check_parameters(sid, config)
-        plain = _list_plain_parameters(sid, config)
-        yield from _list_storage(agent.name, plain)
-        yield from requirements.list_secrets(parameters.values())
-        if not agent.exists():
-            raise NotProvisionedError(f"{sid}: its agent {agent} is missing")
-        yield Requirement("program", str(agent), is_certain=True)
-        yield Requirement("program", agent.name)
-        yield from requirements.list_usual_files(agent.name)
-        for described in _read_meta_data(sid, config).iterfind("parameters/parameter"):
-            name = described.get("name", "")
-            defaults = (content.get("default", "") for content in described.iterfind("content"))
-            value = plain.get(name, next(defaults, ""))
-            yield from requirements.list_named_paths(value)
-            if value and name in _USER_PARAMETERS:
-                yield Requirement("user", value)
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check the link, and run ``validate-all``, unless the agent would miss its files."""
-        agent = agent_id(sid, config)
-        for report in _observe_link(sid, config):
-            raise NotProvisionedError(f"{sid}: {report.text}")
-        if OcfSettings.get(sid, config, "validate") and _agent_path(sid, config).exists() and not lacks_data:
-            result = self._validate(sid, config)
-            is_usual = (agent, result.code) == ("heartbeat:nginx", BAD_PARAMETERS)
-            if result.code not in {SUCCESS, NOT_IMPLEMENTED} and not is_usual:
-                raise UnverifiableError(f"{sid}: validate-all of {agent} failed: {_failure_reason(result)}")
-        device = _list_plain_parameters(sid, config).get("device", "")
-        if agent.endswith(":Filesystem") and re.match(r"//|[^/]*:/", device):
-            raise UnverifiableError(f"{sid}: only a mount shows whether this node may use {device}")
-        if agent in ENGINE_AGENTS:
-            raise UnverifiableError(f"{sid}: {agent} does not show which images and disks it needs")
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container or guest that the parameters name, and those that the agent has started."""

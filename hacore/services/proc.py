@@ -36,7 +36,6 @@ from typing import Annotated, ClassVar
 from msgspec import Meta, field
 
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.operations.driver import (
     Config,
     Containment,
@@ -51,7 +50,7 @@ from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.tasks import share_calls
-from hacore.services import requirements, starters
+from hacore.services import starters
 from hacore.services.execution import await_turn, launch, raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import clean_environment
 from hacore.services.footprint import MAX_SETTLE_S, Footprint
@@ -151,15 +150,6 @@ class ProcessDriver(Inspectable, Packaged):
         command = ProcSettings.parse(sid, config).command
         words = command.strip().removeprefix("exec ").split() if isinstance(command, str) else command
         return Software(tuple(words[:1]))
-
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield its directory, its secrets, and what its command and its variables name."""
-        settings = ProcSettings.parse(sid, config)
-        _, directory, variables = _describe_start(settings)
-        yield Requirement("path", directory, is_certain=True)
-        yield from requirements.list_secrets(settings.environment.values())
-        yield from requirements.list_command_requirements(sid, settings.command, directory, variables.get("PATH"))
-        yield from requirements.list_named_paths(" ".join(variables.values()))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the containers and guests that the command names, and those that it has started."""

@@ -1,4 +1,4 @@
-"""A drill: asks the standbys whether they could take over a service, and on request moves the service through them."""
+"""A drill: runs a service on each of its standbys in turn, because only a start shows that a node can run it."""
 
 from __future__ import annotations
 
@@ -12,37 +12,28 @@ from msgspec.structs import replace
 
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
+from hacore.admin.api.configuration import Configuration, restore_configuration, write_configuration
 from hacore.admin.api.goals import Progress
 from hacore.admin.api.status_reader import find_quorum_warnings
-from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
+from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_usable
-from hacore.core.documents.node_reports import DRILL_REPORT, DrillRequest, drill_request_key
 from hacore.core.documents.rules import close_transitively
-from hacore.core.documents.schema import RESOURCES, Resource, dump, members_of, resources_of, settings_of
+from hacore.core.documents.schema import members_of, resources_of, settings_of
 from hacore.core.errors import (
-    OUTAGE_ADVICE,
     HacoreError,
     OperationFailedError,
     RefusedError,
     StoreError,
     StoreUnavailableError,
 )
-from hacore.core.evidence.readiness import Inventory, NodeRemark, Readiness, compare_inventories, judge_readiness
 from hacore.core.manager.dry_run import find_move_rejection, plan
 from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
 from hacore.core.manager.round_state import NodeObservations, RoundState
-from hacore.core.protocol.requests import WHOLE, Committed, Health, Snapshot
+from hacore.core.protocol.requests import WHOLE, Health, Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 
-ANSWER_TIMEOUT_S, MOVE_TIMEOUT_S = 60.0, 600.0
-
-
-class Standby(Struct, frozen=True):
-    """The verdict about one node, and its reasons."""
-
-    verdict: Readiness
-    remarks: list[NodeRemark]
+MOVE_TIMEOUT_S = 600.0
 
 
 class DrillMove(Struct, frozen=True):
@@ -55,53 +46,61 @@ class DrillMove(Struct, frozen=True):
     problem: str = ""
 
 
-class DrillReport(Struct, frozen=True):
-    """The result of a drill. The fields are the keys of ``hacore drill --json``."""
+class DrillReport(Struct):
+    """The result for one service. The fields are the keys of each entry of ``hacore drill --json``."""
 
     services: list[str]
     """The service, and the started ones that stay together with it."""
     node: str
     """Where they ran before the drill."""
-    standbys: dict[str, Standby]
-    compared: list[str]
-    """The files, programs, devices and so on that the active node has found."""
-    obstacles: list[str]
-    """What prevents a failover to any node. With an obstacle, nothing is moved."""
     has_health_check: bool
+    excluded: dict[str, str] = {}
+    """By node: the rule, the maintenance or the lack of memory because of which it is no standby."""
+    unavailable: dict[str, str] = {}
+    """By standby: why it could not be tried, for example because it is offline."""
+    obstacles: list[str] = []
+    """What prevents a failover to any node. With an obstacle, nothing is moved."""
     moves: list[DrillMove] = []
     passed: bool = False
-    """Whether there is no obstacle, no move has failed, and each allowed node is ready or has run the services."""
+    """Whether each standby has run the services, and they have returned."""
 
 
-def drill(
-    cluster: StoreConnection,
-    sid: str,
-    *,
-    move: bool = False,
-    timeout_s: float = ANSWER_TIMEOUT_S,
-    move_timeout_s: float = MOVE_TIMEOUT_S,
-) -> DrillReport:
-    """Check whether the service would fail over. The nodes get ``timeout_s`` to answer. Problems are in the result.
+def drill(cluster: StoreConnection, sid: str | None = None, *, timeout_s: float = MOVE_TIMEOUT_S) -> list[DrillReport]:
+    """Stop a service, run it on each standby in turn, and return it. Without ``sid``, drill all started services.
 
-    With ``move``, the service is also stopped and started on each node that may be able to run it, and then on its
-    own. After a failure or a KeyboardInterrupt, it returns at once. Raises RefusedError unless it runs and is healthy.
+    Each move may take ``timeout_s``. After a failure or a KeyboardInterrupt, the service returns at once. If it cannot
+    return, no further service is drilled. Problems are in the result. Raises NotFoundError and StoreError.
     """
+    snapshot = read(cluster.store)
+    if sid is None:
+        due = sorted(name for name, resource in resources_of(snapshot).items() if resource.state == "started")
+    else:
+        get_managed(snapshot, sid)
+        due = [sid]
+    reports = []
+    while due:
+        report = _drill_service(cluster, due[0], timeout_s)
+        reports.append(report)
+        if report.moves and report.moves[-1].problem:
+            break
+        due = [other for other in due if other not in report.services]
+    return reports
+
+
+def _drill_service(cluster: StoreConnection, sid: str, timeout_s: float) -> DrillReport:
     view = _read_view(cluster)
     get_managed(view.snapshot, sid)
     companions = sorted((view.resources.keys() - {sid}).intersection(view.rules.companions(sid)))
     sids = [sid, *(other for other in companions if view.resources[other].state == "started")]
-    home = view.services[sid].node
-    for each in sids:
-        if not _is_serving(view, each, home):
-            raise RefusedError(f"a drill needs {each} running and healthy on {home}; see `hacore why waiting {each}`")
-    report = _check_standbys(cluster, view, sids, home, timeout_s)
-    verdicts = {node: standby.verdict for node, standby in report.standbys.items()}
-    targets = [node for node, verdict in verdicts.items() if verdict in {"ready", "differs", "unverified"}]
-    if move and targets and not report.obstacles:
-        report = replace(report, moves=_Tour(cluster, sids, home, move_timeout_s).run(targets))
-    doubtful = {node for node, verdict in verdicts.items() if verdict not in {"ready", "excluded"}}
-    doubtful -= {step.node for step in report.moves}
-    return replace(report, passed=not (doubtful or report.obstacles or any(step.problem for step in report.moves)))
+    report = DrillReport(sids, view.services[sid].node, view.services[sid].health is not None)
+    targets = _choose_targets(view, report)
+    report.obstacles += _find_obstacles(cluster, view, sids, report.node)
+    if not (targets or report.unavailable or report.obstacles):
+        report.obstacles.append(f"no other node may run {sid}; see `hacore rules`")
+    if targets and not report.obstacles:
+        report.moves = _Tour(cluster, sids, report.node, timeout_s).run(view, targets)
+        report.passed = not (report.unavailable or any(move.problem for move in report.moves))
+    return report
 
 
 def _read_view(cluster: StoreConnection) -> ClusterView:
@@ -117,97 +116,45 @@ def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
     return is_running and is_usable(view.resources[sid], lrm.health.get(record.request_id, {}))
 
 
-# ------------------------------------------------------------------------------------------------ asking the nodes
+# ------------------------------------------------------------------------------------------------ before the moves
 
 
-def _check_standbys(
-    cluster: StoreConnection, view: ClusterView, sids: list[str], home: str, timeout_s: float
-) -> DrillReport:
-    others = sorted({*members_of(view.snapshot)} - {home})
-    remarks = {node: [*_check_placement(view, sids, node)] for node in others}
-    allowed = [node for node in others if judge_readiness(remarks[node]) != "excluded"]
-    answers = _ask_nodes(cluster, sids, [home, *filter(view.is_online, allowed)], timeout_s)
-    obstacles = [*_find_obstacles(cluster, view.snapshot, sids, home)]
-    if unknown := [sid for sid in sids if view.services[sid].health == UNKNOWN]:
-        obstacles.append(f"the health check of {unknown[0]} cannot be run on {home}; see `hacore status`")
-    if not (allowed or obstacles):
-        obstacles.append(f"no other node may run {sids[0]}; see `hacore rules`")
-    if isinstance(active := answers.pop(home), str):
-        obstacles.append(active)
-        active = {}
-    for part in active.values():
-        obstacles += part.risks
-        obstacles += [f"on {home}: {it.text}" for it in part.remarks if it.verdict == "not_ready" and part.is_needed]
-    for node, answer in answers.items():
-        if isinstance(answer, str):
-            remarks[node].append(NodeRemark("no_answer", answer))
+def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
+    """Return the nodes that the master could choose, and add the others to the report.
+
+    Only what operators have configured counts as an exclusion.
+    """
+    placement, targets = RoundState.from_snapshot("", view.snapshot, NodeObservations()).placement, []
+    for node in sorted({*members_of(view.snapshot)} - {report.node}):
+        if reason := STRICT_RULE.explain(placement, report.services[0], node):
+            report.excluded[node] = reason
+        elif node in view.manager.maintenance:
+            report.excluded[node] = f"{node} is in maintenance"
+        elif node not in placement.online:
+            report.unavailable[node] = f"{node} is not online; see `hacore status`"
+        elif rejections := [it for sid in report.services for it in placement.find_rejections(sid, [node])]:
+            reasons = report.excluded if rejections[0].filter in {APART, ROOM} else report.unavailable
+            reasons[node] = rejections[0].reason
         else:
-            remarks[node] += compare_inventories(answer, active, home)
-    return DrillReport(
-        services=sids,
-        node=home,
-        standbys={node: Standby(judge_readiness(found), found) for node, found in remarks.items()},
-        compared=sorted({name for part in active.values() for name in part.found}),
-        obstacles=obstacles,
-        has_health_check=view.services[sids[0]].health is not None,
-    )
+            targets.append(node)
+    return targets
 
 
-def _check_placement(view: ClusterView, sids: Sequence[str], node: str) -> Iterator[NodeRemark]:
-    """Yield why the master would not choose the node. Only what operators have configured counts as an exclusion."""
-    placement = RoundState.from_snapshot("", view.snapshot, NodeObservations()).placement
-    if reason := STRICT_RULE.explain(placement, sids[0], node):
-        yield NodeRemark("excluded", reason)
-    elif node in view.manager.maintenance:
-        yield NodeRemark("excluded", f"{node} is in maintenance")
-    elif node not in placement.online:
-        yield NodeRemark("no_answer", f"{node} is not online; see `hacore status`")
-    elif rejections := [it for sid in sids for it in placement.find_rejections(sid, [node])]:
-        yield NodeRemark("excluded" if rejections[0].filter in {APART, ROOM} else "not_ready", rejections[0].reason)
-
-
-def _find_obstacles(cluster: StoreConnection, snapshot: Snapshot, sids: Sequence[str], home: str) -> Iterator[str]:
-    """Yield why a failure of the node would leave the services down, although all starts succeed."""
-    yield from (warning.text for warning in find_quorum_warnings(cluster.store, snapshot, home))
-    expected = plan(snapshot, lambda seen: seen, (home,), describe=describe_service)
+def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[str], home: str) -> Iterator[str]:
+    """Yield why the services must not be moved, or why a failure of their node would leave them down anyway."""
+    yield from (warning.text for warning in find_quorum_warnings(cluster.store, view.snapshot, home))
+    expected = plan(view.snapshot, lambda seen: seen, (home,), describe=describe_service)
     for sid in sids:
-        if sid in expected.unplaced:
+        if not _is_serving(view, sid, home):
+            yield f"a drill needs {sid} running and healthy on {home}; see `hacore why waiting {sid}`"
+        elif view.services[sid].health == UNKNOWN:
+            yield f"the health check of {sid} cannot be run on {home}; see `hacore status`"
+        elif sid in expected.unplaced:
             yield f"if {home} fails, {sid} has no node: {expected.reasons[sid]}"
         elif reason := expected.stranded.get(sid) or expected.waiting.get(sid):
             yield f"if {home} fails, {sid} {reason}"
-
-
-def _ask_nodes(
-    cluster: StoreConnection, sids: list[str], nodes: list[str], timeout_s: float
-) -> dict[str, Inventory | str]:
-    """Return the inventory of each node, or why there is none."""
-    from hacore.node.reports.inspection import OneTimeKey
-
-    own_key, key = OneTimeKey(), drill_request_key(sids[0])
-    request = DrillRequest(sids, nodes, own_key.public)
-    answers: dict[str, Inventory | str] = {}
-    written = cluster.store.transact({}, {key: dump(request)})
-    if not isinstance(written, Committed):
-        raise StoreUnavailableError(f"the store did not answer, so the drill has no result; {OUTAGE_ADVICE}")
-
-    def collect(view: ClusterView) -> Progress:
-        if view.snapshot[key].revision != written.revision:
-            raise RefusedError(f"another drill of {sids[0]} has begun; wait for its end, and run this one again")
-        for node in nodes - answers.keys():
-            if answer := DRILL_REPORT.read(view.snapshot, node).get(request.id):
-                try:
-                    answers[node] = answer if isinstance(answer, str) else own_key.open(answer)
-                except ValueError:
-                    answers[node] = f"the answer of {node} cannot be read; use the same version of hacore as there"
-        return Progress("", done=len(answers) == len(nodes) or None)
-
-    try:
-        cluster.on_progress(f"asking {', '.join(nodes)}")
-        control.follow(cluster, collect, timeout_s)
-    finally:
-        cluster.store.transact({key: written.revision}, {key: None})
-    silence = f"has not answered within {timeout_s:g} s; run `hacore doctor` there (version 0.1.0 never answers)"
-    return {node: answers.get(node, f"{node} {silence}") for node in nodes}
+        elif rejection := find_move_rejection(view.snapshot, sid, home):
+            yield f"{sid} could not return to {home}: {rejection.reason}"
 
 
 # ---------------------------------------------------------------------------------------------------------- moving
@@ -229,14 +176,9 @@ class _Tour:
         self._dependents: list[str] = []
         """The other services that each move restarts, if they worked before the drill."""
 
-    def run(self, targets: Sequence[str]) -> list[DrillMove]:
-        """Return the moves. Raises RefusedError before the first one if the services could not return."""
-        view, moves = _read_view(self._cluster), []
-        for sid in self._sids:
-            if not _is_serving(view, sid, self._home):
-                raise RefusedError(f"{sid} has moved or failed during the drill; see `hacore status`")
-            if rejection := find_move_rejection(view.snapshot, sid, self._home):
-                raise RefusedError(f"{sid} could not return to {self._home}: {rejection.reason}")
+    def run(self, view: ClusterView, targets: Sequence[str]) -> list[DrillMove]:
+        """Return the moves. The last one is the return."""
+        moves = []
         self._dependents = _list_working_dependents(view, self._sids)
         for sid in (*self._sids, *self._dependents):
             self._idle_parts |= _find_unready_parts(view, sid, view.services[sid].node).keys() - {WHOLE}
@@ -404,11 +346,11 @@ def _list_moving_settings(view: ClusterView, sids: Sequence[str]) -> dict[str, l
 def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]]) -> Iterator[None]:
     """Switch settings of services off during the block."""
 
-    def switch(snapshot: Snapshot, *, is_on: bool) -> dict[str, Resource]:
-        resources = resources_of(snapshot)
-        for sid in resources.keys() & settings.keys():
-            resources[sid] = replace(resources[sid], **dict.fromkeys(settings[sid], is_on))
-        return resources
+    def switch(_: Snapshot, configuration: Configuration, *, is_on: bool) -> Configuration:
+        for sid in configuration.services.keys() & settings.keys():
+            changed = replace(configuration.services[sid], **dict.fromkeys(settings[sid], is_on))
+            configuration = configuration.with_service(sid, changed)
+        return configuration
 
     if not settings:
         yield
@@ -416,10 +358,10 @@ def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]
     repair = "; ".join(f"hacore set {sid} --{' --'.join(names)}" for sid, names in settings.items())
     cluster.on_progress(f"automatic moves are off until the drill ends; if it is killed, run `{repair}`")
     try:
-        update(cluster.store, RESOURCES, partial(switch, is_on=False))
+        write_configuration(cluster, partial(switch, is_on=False))
         yield
     finally:
         try:
-            update(cluster.store, RESOURCES, partial(switch, is_on=True))
+            restore_configuration(cluster, partial(switch, is_on=True))
         except StoreError as problem:
             raise StoreUnavailableError(f"{problem}; automatic moves may still be off, so run `{repair}`") from None

@@ -55,7 +55,7 @@ SECTIONS = {
         "why": LazyCommand("history_commands:why", "Explain why a node was fenced or a service moved."),
         "history": LazyCommand("history_commands:history", "List decisions, and who changed what."),
         "plan": LazyCommand("plan_commands:plan", "Preview the effect of a change or failure (dry run)."),
-        "drill": LazyCommand("plan_commands:drill", "Check or rehearse the failover of a service."),
+        "drill": LazyCommand("plan_commands:drill", "Rehearse a failover: run services on each standby."),
         "settings": LazyCommand("cluster_commands:settings", "Show or change the cluster's settings."),
         "timing": LazyCommand("cluster_commands:timing", "Show timeouts and how long a failover takes."),
         "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices; fence a node."),

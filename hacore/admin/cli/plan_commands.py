@@ -16,13 +16,13 @@ import click
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import RequestedState
-from hacore.admin.api.drill import ANSWER_TIMEOUT_S, MOVE_TIMEOUT_S, DrillReport
+from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
 from hacore.admin.api.edits import Applied
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli.api_calls import open_cluster, report
-from hacore.admin.cli.completion import node_argument, service_argument
-from hacore.admin.cli.options import cluster_file_argument, json_option, needs_extra
+from hacore.admin.cli.completion import complete_service, node_argument, service_argument
+from hacore.admin.cli.options import cluster_file_argument, json_option, yes_option
 from hacore.admin.cli.output import format_columns, print_answer, print_json, progress_bar
 from hacore.core.documents.redaction import hide_document
 from hacore.core.documents.rules import parse_rules
@@ -293,65 +293,52 @@ def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, .
         yield "refused", fields["command"], fields["reason"]
 
 
-@click.command(short_help="Check or rehearse the failover of a service.")
-@service_argument
-@click.option("--move", is_flag=True, help="Also run it on each standby, and return it. Each move is an outage.")
+@click.command(short_help="Rehearse a failover: run services on each standby.")
+@click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
 @click.option(
     "--timeout",
     "timeout_s",
-    type=click.FloatRange(0),
-    default=ANSWER_TIMEOUT_S,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long the nodes may take to answer.",
-)
-@click.option(
-    "--move-timeout",
-    "move_timeout_s",
     type=click.FloatRange(0),
     default=MOVE_TIMEOUT_S,
     show_default=True,
     metavar="SECONDS",
     help="How long a move to a standby may take, including the health check.",
 )
+@yes_option
 @json_option
 @click.pass_context
-@needs_extra("tls")
-def drill(ctx: click.Context, sid: str, *, move: bool, timeout_s: float, move_timeout_s: float, as_json: bool) -> None:
-    """Check whether a running service would fail over, together with those that must stay with it.
+def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, as_json: bool) -> None:
+    """Run a service on each of its standbys in turn, and return it to its node. Each move is an outage.
 
-    Nothing is started or stopped. Each standby checks the units, agents, programs, images, devices, users and secrets
-    of the service. Files are compared with the active node's: those that its settings and units name, those of a unit's
-    package, and /etc/NAME of a unit, agent or program. --json lists them. Files on a disk that the service mounts are
-    left out. OCF agents run validate-all, unless they need that disk.
+    Without SERVICE, all started services are drilled, one after the other. Services that must stay together move
+    together. Guests are shut down, too, because a failover boots them. On each node, the drill waits for the service's
+    health check, and for the services that require it.
 
-    \b
-      ready       all checks have passed
-      unverified  something cannot be checked without a start
-      differs     something is not as on the active node
-      not ready   a start would fail
-      no answer   the node is offline, or has not answered in time
-      excluded    by a rule, by maintenance, or for lack of memory
+    After a failure or Ctrl-C, the service returns at once; a second Ctrl-C leaves it where it is. Its failback and
+    rebalancing are off meanwhile. Nodes are left out if a rule, maintenance or a lack of memory excludes them.
 
-    --move relocates the service to each node with one of the first three verdicts, waits for its health check and
-    for the services that require it, and returns it. Guests are shut down, too, because a failover boots them. After a
-    failure or Ctrl-C, the service returns at once; a second Ctrl-C leaves it where it is. Its failback and rebalancing
-    are off meanwhile.
-
-    Exit codes: 0 each node that is not excluded is ready, or has run the service; 1 otherwise; 2 usage error.
+    Exit codes: 0 each standby has run the services; 1 otherwise; 2 usage error.
 
     \b
     Examples:
       hacore drill group:shop
-      hacore drill group:shop --move
+      hacore drill --yes
     """
+    if not yes:
+        subject = sid or "Every started service"
+        click.confirm(f"{subject} will be stopped and started on each standby. Continue?", abort=True, err=True)
     for number in (signal.SIGTERM, signal.SIGHUP):  # a move of its address may end the operator's session
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, _interrupt_once)
             ctx.call_on_close(partial(signal.signal, number, signal.SIG_DFL))
-    result = open_cluster().drill(sid, move=move, timeout_s=timeout_s, move_timeout_s=move_timeout_s)
-    print_answer(dump(result), _describe_drill(result, move=move), as_json)
-    ctx.exit(0 if result.passed else 1)
+    reports = open_cluster().drill(sid, timeout_s=timeout_s)
+    has_passed = all(report.passed for report in reports)
+    lines = [line for report in reports for line in _describe_drill(report)]
+    if any(report.moves for report in reports):
+        lines.append("Downtimes count from the request. If a node fails, add the time that `hacore timing` shows.")
+    verdict = "The drill has passed." if has_passed else "The drill has not passed."
+    print_answer(dump(reports), [*lines, verdict if reports else "No service is started."], as_json)
+    ctx.exit(0 if has_passed else 1)
 
 
 def _interrupt_once(*_: object) -> None:
@@ -361,21 +348,14 @@ def _interrupt_once(*_: object) -> None:
     raise KeyboardInterrupt
 
 
-def _describe_drill(result: DrillReport, *, move: bool) -> Iterator[str]:
-    rows = [(result.node, "active", f"{', '.join(result.services)}; items to compare: {len(result.compared)}")]
-    for node, standby in result.standbys.items():
-        first, *others = [remark.text for remark in standby.remarks] or [""]
-        rows += [(node, standby.verdict.replace("_", " "), first), *(("", "", text) for text in others)]
-    yield from format_columns(rows)
-    yield from (f"obstacle: {obstacle}" for obstacle in result.obstacles)
-    goal = "healthy" if result.has_health_check else "started"
-    for step in result.moves:
+def _describe_drill(report: DrillReport) -> Iterator[str]:
+    yield f"{', '.join(report.services)} on {report.node}"
+    yield from (f"  {node} is excluded: {reason}" for node, reason in report.excluded.items())
+    yield from (f"  {node} cannot be tried: {reason}" for node, reason in report.unavailable.items())
+    yield from (f"  nothing was moved: {obstacle}" for obstacle in report.obstacles)
+    goal = "healthy" if report.has_health_check else "started"
+    for step in report.moves:
         outcome = f"failed: {step.problem}" if step.problem else f"{goal} after a downtime of {step.downtime_s} s"
-        yield f"move to {step.node}: {outcome}"
-    if result.moves:
-        yield "Downtimes count from the request. After the failure of a node, add the time that `hacore timing` shows."
-        if not result.has_health_check:
-            yield "The service has no health check, so clients may have waited longer."
-    elif move:
-        yield "Nothing was moved."
-    yield "The drill has passed." if result.passed else "The drill has not passed."
+        yield f"  move to {step.node}: {outcome}"
+    if report.moves and not report.has_health_check:
+        yield "  It has no health check, so clients may have waited longer."

@@ -21,7 +21,6 @@ from hacore.core.documents.node_reports import (
     DEFECTS_REPORT,
     HANGS_REPORT,
     PRESENCE_REPORT,
-    drill_request_key,
 )
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -248,7 +247,7 @@ class Lrm(Daemon):
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
-        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node), drill_request_key("")]
+        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node)]
         if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)

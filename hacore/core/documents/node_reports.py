@@ -147,30 +147,6 @@ class Lack(msgspec.Struct, frozen=True):
         return self.reason
 
 
-class DrillRequest(msgspec.Struct, frozen=True):
-    """Asks nodes for their inventory of services that stay together: see :mod:`hacore.node.reports.inspection`."""
-
-    services: list[str]
-    nodes: list[str]
-    public_key: str
-
-    @property
-    def id(self) -> str:
-        """The entry of the answers. Each request has a new key, so no old answer counts."""
-        return self.public_key[-16:]
-
-
-def drill_request_key(sid: str) -> str:
-    return f"drill/request/{sid}"
-
-
-class SealedInventory(msgspec.Struct, frozen=True):
-    """An answer that only the process can read that has made the request."""
-
-    public_key: str
-    content: bytes
-
-
 PRESENCE_REPORT: NodeReport[dict[str, str]] = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
@@ -198,8 +174,6 @@ REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
     "replica/node/", dict[str, ReplicaReport | str]
 )
 """For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
-DRILL_REPORT: NodeReport[dict[str, SealedInventory | str]] = NodeReport("drill/node/", dict[str, SealedInventory | str])
-"""By the id of each open :class:`DrillRequest`: the node's answer, or why it has none."""
 
 NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     PRESENCE_REPORT,
@@ -213,7 +187,6 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     AUTHORITY_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
-    DRILL_REPORT,
 )
 
 

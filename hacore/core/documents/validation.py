@@ -25,10 +25,8 @@ import msgspec
 
 from hacore.core.documents.node_reports import (
     NODE_REPORTS,
-    DrillRequest,
     NodeReport,
     ReplicaRecord,
-    drill_request_key,
     record_key,
 )
 from hacore.core.documents.rules import Rule
@@ -179,7 +177,6 @@ _TYPES_BY_PREFIX = {
     lrm_key(""): _LRM_STATUS,
     **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
     record_key(""): DocumentType(ReplicaRecord),
-    drill_request_key(""): DocumentType(DrillRequest),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

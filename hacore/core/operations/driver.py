@@ -18,7 +18,6 @@ from typing import ClassVar, NamedTuple, TypeGuard
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.protocol.requests import JSON, Busy, EmitEvent
 
 Config = Mapping[str, JSON]
@@ -105,10 +104,6 @@ class DisruptiveMoveError(MoveFailedError):
 
 class NotProvisionedError(ServiceError):
     """The node lacks something that operators put on each node, such as an image. No shared disk should have it."""
-
-
-class UnverifiableError(ServiceError):
-    """Only a start would show whether this node can run the service."""
 
 
 @contextmanager
@@ -389,20 +384,6 @@ class Inspectable(ServiceDriver):
     def check_recovery(self, sid: str, config: Config) -> str:
         """Return what prevents a recovery without a loss of data; else "". Raises :class:`NoSuchServiceError`."""
         return ""
-
-    def list_risks(self, sid: str, config: Config) -> Iterable[str]:
-        """Return all the risks of which :meth:`check_recovery` names the first."""
-        return filter(None, [self.check_recovery(sid, config)])
-
-    def list_requirements(self, sid: str, config: Config) -> Iterable[Requirement]:
-        """Return what ``hacore drill`` checks on each node, and compares. It calls this in a process of its own."""
-        raise UnverifiableError(f"{sid}: its type does not list what it needs")
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Add to :meth:`check_prerequisites` the checks that only a drill needs. The service runs on another node.
-
-        ``lacks_data``: a requirement is on a disk that moves with the service. May raise :class:`UnverifiableError`.
-        """
 
     def find_output(self, sid: str, config: Config) -> Path | str | None:
         """Return the service's log file, or the systemd units or FIELD=VALUE of its journal lines; else None."""

@@ -9,39 +9,31 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
-from importlib.util import find_spec
 from math import inf
 from pathlib import Path
 from typing import Generic, TypeVar
-
-import msgspec
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
     DISK_REPORT,
-    DRILL_REPORT,
     LOAD_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
-    DrillRequest,
     Lack,
     LoadReport,
     NodeReport,
-    SealedInventory,
-    drill_request_key,
     is_active,
     shorten_reason,
 )
-from hacore.core.documents.schema import Capacity, Resource, Usage, dump
+from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.evidence.detached_parts import assign_roles
 from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError
 from hacore.core.operations.service import Service, is_upgrading
-from hacore.core.protocol.requests import Committed, Job, Problem, Snapshot
+from hacore.core.protocol.requests import Committed, Job, Problem
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import open_private
@@ -53,7 +45,7 @@ from hacore.node.stores import Store, StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, is_hardware_missing
 from hacore.services import ServiceError
-from hacore.services.execution.helper_process import HelperTimeoutError, run
+from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
 
 T = TypeVar("T")
@@ -361,72 +353,6 @@ def _list_configs(duties: NodeDuties) -> dict[str, Config]:
             detached = assign_roles(parts, resource.optional_members, resource.stopped_members).detached
             configs[sid] = {**resource.config, "members": [part for part in parts if part not in detached]}
     return configs
-
-
-INSPECTION_VARIABLE = "HACORE_INSPECTION"
-"""Passes the job to :mod:`hacore.node.reports.inspection`. Other users could read a command line."""
-MAX_INSPECTION_S = 600.0
-
-
-class InspectionJob(msgspec.Struct, frozen=True):
-    """The input of an inspection. After an upgrade of the package, the LRM of the previous release writes it."""
-
-    home: str
-    node: str
-    services: dict[str, Resource]
-    is_active: bool
-    public_key: str
-
-
-class DrillCollector(Collector[dict[str, SealedInventory | str]]):
-    """Answers each request of ``hacore drill`` once, and removes the answer when the request is gone."""
-
-    report = DRILL_REPORT
-    interval_s = 0.0
-
-    def __init__(self, home: Path) -> None:
-        self._home = home
-        self._requests: list[DrillRequest] = []
-        self._answers: dict[str, SealedInventory | str] = {}
-
-    def observe(self, snapshot: Snapshot) -> None:
-        """Take the requests from documents that the daemon has read."""
-        prefix, requests = drill_request_key(""), []
-        for key, document in snapshot.documents.items():
-            if key.startswith(prefix):
-                with suppress(msgspec.ValidationError):
-                    requests.append(msgspec.convert(document.value, DrillRequest))
-        self._requests = requests
-
-    def is_needed(self, _duties: NodeDuties, published: dict[str, SealedInventory | str] | None) -> bool:
-        return bool(self._requests or published)
-
-    def collect(self, duties: NodeDuties) -> dict[str, SealedInventory | str]:
-        own = [request for request in self._requests if duties.node in request.nodes]
-        self._answers = {it.id: self._answers.get(it.id) or self._inspect(duties, it) for it in own}
-        return self._answers
-
-    def _inspect(self, duties: NodeDuties, request: DrillRequest) -> SealedInventory | str:
-        def end_if_withdrawn() -> None:
-            if request not in self._requests:
-                raise ServiceError("the drill has ended")
-
-        if not find_spec("cryptography"):
-            return f"{duties.node} cannot encrypt its answer; install hacore[tls] there"
-        if unknown := request.services - duties.resources.keys():
-            return f"{duties.node} has no configuration of {min(unknown)}"
-        services = {sid: duties.resources[sid] for sid in request.services}
-        has_service = any(sid in services for sid, _ in duties.records)
-        job = InspectionJob(str(self._home), duties.node, services, has_service, request.public_key)
-        command = (sys.executable, "-P", "-m", "hacore.node.reports.inspection")
-        variables = {INSPECTION_VARIABLE: json.dumps(dump(job))}
-        try:
-            result = run(duties.node, command, MAX_INSPECTION_S, variables, watch=end_if_withdrawn)
-            return msgspec.json.decode(result.output, type=SealedInventory)
-        except ServiceError as problem:
-            return make_problem(problem).reason
-        except msgspec.DecodeError:  # its error may quote a secret
-            return f"the inspection on {duties.node} has ended with exit code {result.code}; run `hacore doctor` there"
 
 
 class SoftdogCollector(Collector[bool]):

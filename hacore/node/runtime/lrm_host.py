@@ -36,7 +36,6 @@ from hacore.node.reports.collectors import (
     AuthorityCollector,
     Collector,
     DiskCollector,
-    DrillCollector,
     LoadCollector,
     PrerequisiteCollector,
     ReportPublisher,
@@ -75,10 +74,8 @@ class LrmHost(DaemonHost[Lrm]):
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = CheckRunner(node, self.wake)
         self.disk = DiskCollector(home)
-        self.drills = DrillCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
-            self.drills,
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
             PrerequisiteCollector(home),
@@ -114,7 +111,6 @@ class LrmHost(DaemonHost[Lrm]):
 
     def observe_documents(self, _request: Read, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
-        self.drills.observe(snapshot)
 
     def run_round(self) -> Sleep | None:
         """Run one round. While it guards services, the LRM continues after an unexpected exception.

@@ -29,7 +29,6 @@ import msgspec
 from msgspec import Meta, field
 
 from hacore.core.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
     Config,
@@ -42,7 +41,6 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     StartRefusedError,
-    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -52,7 +50,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.tasks import BackgroundTask
-from hacore.services import requirements, systemctl
+from hacore.services import systemctl
 from hacore.services.container.container_engine import (
     Container,
     Engine,
@@ -71,7 +69,6 @@ MIN_UPTIME_S, KILL_WAIT_S, POLL_INTERVAL_S = 0.3, 10.0, 0.005
 
 _SLICE_LOCK = threading.Lock()
 """Simultaneous starts write the file of the same parent slice."""
-_NETWORK_MODES = {"bridge", "container", "default", "host", "none", "ns", "pasta", "private", "slirp4netns"}
 _RESERVED_OPTION = re.compile(
     r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
 )
@@ -179,46 +176,13 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Name the first data that a restart or a move would leave behind."""
-        return next(self.list_risks(sid, config), "")
+        return next(self._list_risks(sid, config), "")
 
-    def list_risks(self, sid: str, config: Config) -> Iterator[str]:
+    def _list_risks(self, sid: str, config: Config) -> Iterator[str]:
         engine = Engine(sid, config)
         with suppress(ServiceError):  # the file may be on a disk of the group
             for layout in _list_layouts(engine, config, _read_project(engine, config)):
                 yield from (f"{sid}: {risk}" for risk in describe_local_data(engine, layout))
-
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield its secrets, its files and bind mounts, and the id of each image: a tag may differ between nodes."""
-        engine = Engine(sid, config)
-        yield from requirements.list_secrets(ContainerSettings.get(sid, config, "environment").values())
-        if engine.compose_file:
-            yield from (Requirement("file", file, is_certain=True) for file in engine.list_files())
-        yield from requirements.list_named_paths(" ".join(_split(sid, config, "options")))
-        project = _read_project(engine, config)
-        if project:
-            yield Requirement("value", "the project with its variables", value=json.dumps(project, sort_keys=True))
-        entries = [*project.get("secrets", {}).values(), *project.get("configs", {}).values()]
-        yield from (Requirement("file", entry["file"]) for entry in entries if "file" in entry)
-        for layout in _list_layouts(engine, config, project):
-            yield from requirements.list_named_paths(" ".join(volume.source for volume in layout.volumes))
-            try:
-                yield Requirement("value", f"the image {layout.image}", value=_identify_image(engine, layout.image))
-            except NotProvisionedError:
-                if config.get("pull"):
-                    raise UnverifiableError(f"{sid}: its start would have to pull {layout.image}") from None
-                raise
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check the networks and volumes that a start does not create."""
-        engine = Engine(sid, config)
-        project = _read_project(engine, config)
-        for kind in ("network", "volume"):
-            for entry in project.get(f"{kind}s", {}).values():
-                if entry.get("external"):
-                    engine.call(kind, "inspect", entry["name"])
-        networks = re.findall(r"--net(?:work)?[= ](?:name=)?([\w.-]+)", " ".join(_split(sid, config, "options")))
-        for network in sorted({*networks} - _NETWORK_MODES):
-            engine.call("network", "inspect", network)
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the main process of each container, except for jobs that have completed while a server runs."""
@@ -440,15 +404,15 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
     layouts = _list_layouts(engine, config, project)
     required_images = [] if config.get("pull") else sorted({layout.image for layout in layouts})
     for image in required_images:
-        _identify_image(engine, image)
+        _require_image(engine, image)
     require_mounts(engine, layouts)
     return project
 
 
-def _identify_image(engine: Engine, image: str) -> str:
-    """Return the id of an image. Raises :class:`NotProvisionedError` if this node lacks it."""
+def _require_image(engine: Engine, image: str) -> None:
+    """Raise :class:`NotProvisionedError` if this node lacks the image."""
     try:
-        return engine.call("image", "inspect", "--format={{.Id}}", image)
+        engine.call("image", "inspect", "--format={{.Id}}", image)
     except HelperTimeoutError:
         raise
     except ServiceError as problem:

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, ClassVar
@@ -27,7 +27,6 @@ from typing import Annotated, ClassVar
 from msgspec import Meta
 
 from hacore.core.evidence.observations import Observations, Software, Unit, Units
-from hacore.core.evidence.readiness import Requirement
 from hacore.core.evidence.units import (
     STOPPED_STATES,
     explain_failed_start,
@@ -54,11 +53,9 @@ from hacore.core.operations.driver import (
     Coupled,
     Inspectable,
     NoSuchServiceError,
-    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
-    UnverifiableError,
     as_service_error,
     get_duration_s,
 )
@@ -66,10 +63,9 @@ from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.services import requirements, starters, systemctl
+from hacore.services import starters, systemctl
 from hacore.services.execution import pause
 from hacore.services.footprint import TICK_S, Footprint
-from hacore.services.local_host import list_conffiles
 from hacore.services.settings import TypeSettings
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import unit_hold
@@ -195,28 +191,6 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
             named = starters.check_commands(*_describe_start(reader.executing))
             started = starters.check_workloads(self._footprint(reader).list_own_workloads())
             return Starters.join([_check_systemd_starters(reader, units), named, started])
-
-    def list_requirements(self, sid: str, config: Config) -> Iterator[Requirement]:
-        """Yield the files, programs and users of the unit, of its parts, and of the units that only these start."""
-        reader = self._open(sid, config)
-        units = reader.read()
-        _require_startable(reader)
-        names = {name for unit in units for name in (unit.name, *_find_pulled_in(sid, [unit]))}
-        for properties in systemctl.show(sid, sorted(names), _REQUIREMENT_PROPERTIES):
-            yield from _list_unit_files(properties)
-            yield from _list_start_requirements(properties, is_named=properties["Id"] == reader.executing["Id"])
-
-    def check_standby(self, sid: str, config: Config, *, lacks_data: bool) -> None:
-        """Check that systemd has the units that this one requires, and has read the current files."""
-        reader = self._open(sid, config)
-        names = [unit.name for unit in reader.read()]
-        for unit in systemctl.show(sid, split_names(reader.executing, "Requires", "BindsTo"), ("Id", "LoadState")):
-            # A mount without a unit file appears when another member mounts it.
-            if unit["LoadState"] != "loaded" and not unit["Id"].endswith(".mount"):
-                raise NotProvisionedError(f"{sid}: it requires {unit['Id']}, whose state is {unit['LoadState']}")
-        for unit in systemctl.show(sid, names, ("Id", "NeedDaemonReload")):
-            if unit["NeedDaemonReload"] == "yes":
-                raise UnverifiableError(f"{sid}: the files of {unit['Id']} have changed; run `systemctl daemon-reload`")
 
     def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
         """Return all names of the unit and its parts, the units of which they are part, and those that they pull in."""
@@ -383,47 +357,6 @@ def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
         raise NoSuchServiceError(f"{subject} is masked; on every node, run `systemctl unmask {name}`")
     if state != "loaded":
         raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
-
-
-_REQUIREMENT_PROPERTIES = (
-    *("Id", "FragmentPath", "SourcePath", "DropInPaths", "Environment", "EnvironmentFiles", "User", "DynamicUser"),
-    *("WorkingDirectory", "RootDirectory", "RootImage", "What", "Where", *START_COMMANDS),
-)
-
-
-def _list_unit_files(properties: UnitProperties) -> Iterator[Requirement]:
-    """Yield the files that define a unit, and the configuration that belongs to its name or its package."""
-    source = "" if properties["Where"] else properties["SourcePath"]  # each node has its own /etc/fstab
-    for file in filter(None, (source or properties["FragmentPath"], *properties["DropInPaths"].split())):
-        yield from (Requirement("file", path) for path in (file, *list_conffiles(file)))
-        for line in re.findall(
-            r"^(?:Condition|Assert|LoadCredential)\w*=.*", starters.read_head(Path(file)), re.MULTILINE
-        ):
-            yield from requirements.list_named_paths(line.replace(":", " "))
-    if is_service(properties["Id"]):
-        yield from requirements.list_usual_files(properties["Id"].removesuffix(".service").partition("@")[0])
-
-
-def _list_start_requirements(properties: UnitProperties, *, is_named: bool) -> Iterator[Requirement]:
-    """Yield what the start of a unit uses. Only the named unit, or the job of a timer, is certain to be started."""
-    if properties["Where"]:
-        yield Requirement("provided", properties["Where"])
-    if properties["User"] and properties["DynamicUser"] != "yes":
-        yield Requirement("user", properties["User"])
-    for path, is_ignored in re.findall(r"(.*) \(ignore_errors=(\w+)", properties["EnvironmentFiles"]):
-        if not path.startswith("/run/"):  # an earlier command writes those
-            yield Requirement("file", path, is_named and is_ignored == "no" and "*" not in path)
-    if root := properties["RootDirectory"] or properties["RootImage"]:
-        yield Requirement("path", root, is_named)
-        return
-    commands = "\n".join(properties[name] for name in START_COMMANDS)
-    for program, is_ignored in re.findall(r"\{ path=(.+?) ; argv.* ; ignore_errors=(\w+)", commands):
-        yield Requirement("program", program, is_named and is_ignored == "no")
-    named = (
-        _join_start_commands(properties),
-        *(properties[key] for key in ("WorkingDirectory", "Environment", "What")),
-    )
-    yield from requirements.list_named_paths(" ".join(named))
 
 
 def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:

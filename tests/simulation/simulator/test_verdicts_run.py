@@ -18,7 +18,6 @@ from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
 
 NOT_CALLED = {
-    "readiness.*": "only the command of a drill calls it, and no daemon",
     "side_effects.split_words": "the simulated command is split once, on import",
     "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",

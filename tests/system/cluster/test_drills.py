@@ -1,8 +1,5 @@
 """``hacore drill`` on a local cluster, with two services that stay together and prefer node1."""
 
-import hashlib
-import json
-import os
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -11,22 +8,19 @@ from contextlib import closing
 import pytest
 
 from hacore.admin.api.cluster import Cluster
-from hacore.core.documents.node_reports import DRILL_REPORT
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump, resources_of
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT, ProcessCluster, hacore_command
 
-WEB, DB, PASSWORD = "proc:web", "proc:db", b"password-in-a-file"
+WEB, DB = "proc:web", "proc:db"
 
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     path = tmp_path_factory.mktemp("drill")
-    (path / "password").write_bytes(PASSWORD)
     with closing(ProcessCluster(path, boot_s=0)) as cluster:
         web, db = (cluster.make_service(sid, "node1") for sid in (WEB, DB))
         db.config["command"] = f"test ! -e {path}/fault-start-$HACORE_NODE_NAME && {db.config['command']}"
-        db.config["environment"]["PASSWORD"] = {"file": str(path / "password")}
         web.health = {
             "command": f"test ! -e {path}/fault-health-$HACORE_NODE_NAME",
             "interval_s": 0.2,
@@ -53,39 +47,9 @@ def list_starts(cluster: ProcessCluster, sid: str) -> list[str]:
     return [event["node"] for event in cluster.detector_events("up") if event["sid"] == sid]
 
 
-def test_check_disturbs_nothing_and_stores_no_secret(cluster: ProcessCluster) -> None:
-    before = cluster.running_services()
-    answer = cluster.run_hacore("drill", WEB, "--json")
-    assert answer.returncode == 0, answer
-    report = json.loads(answer.stdout)
-    assert report["standbys"] == {node: {"verdict": "ready", "remarks": []} for node in ("node2", "node3")}
-    assert str(cluster.directory.parent / "password") in report["compared"]
-    cluster.wait_for("the cleanup", lambda: not any(DRILL_REPORT.read(cluster.read(), it) for it in cluster.nodes))
-    # Another process reads the files, because closing SQLite's file would release the locks of this one.
-    digest = hashlib.sha256(PASSWORD).hexdigest()[:16]
-    search = ["grep", "-rl", "-e", PASSWORD.decode(), "-e", digest, str(cluster.directory)]
-    assert subprocess.run(search, capture_output=True, check=False).stdout == b""
-    assert cluster.running_services() == before
-
-
-@pytest.mark.slow
-def test_file_that_hangs_blocks_neither_the_nodes_nor_the_next_drill(cluster: ProcessCluster) -> None:
-    before, password = cluster.running_services(), cluster.directory.parent / "password"
-    saved = password.rename(password.with_suffix(".saved"))
-    os.mkfifo(password)
-    with Cluster.open(cluster.directory) as api:
-        hanging = api.drill(WEB, move=True, timeout_s=5)
-        password.unlink()
-        missing = api.drill(WEB, move=True)
-    saved.rename(password)
-    assert [report.standbys["node2"].verdict for report in (hanging, missing)] == ["no_answer", "not_ready"]
-    assert (hanging.passed, missing.passed, cluster.running_services()) == (False, False, before)
-
-
-@pytest.mark.slow
-def test_move_visits_each_node_despite_failback(cluster: ProcessCluster) -> None:
+def test_drill_visits_each_node_despite_failback(cluster: ProcessCluster) -> None:
     earlier = len(list_starts(cluster, DB))
-    answer = cluster.run_hacore("drill", WEB, "--move")
+    answer = cluster.run_hacore("drill", WEB, "--yes")
     assert (answer.returncode, answer.stdout.count("healthy after a downtime of")) == (0, 3), answer
     assert list_starts(cluster, DB)[earlier:] == ["node2", "node3", "node1"]
 
@@ -94,7 +58,7 @@ def test_move_visits_each_node_despite_failback(cluster: ProcessCluster) -> None
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
 def test_interrupted_drill_returns_the_services(cluster: ProcessCluster, number: int) -> None:
     earlier = len(list_starts(cluster, WEB))
-    command = ["env", "--default-signal", *hacore_command(cluster.directory, "drill", WEB, "--move")]
+    command = ["env", "--default-signal", *hacore_command(cluster.directory, "drill", WEB, "--yes")]
     with subprocess.Popen(command, stderr=subprocess.PIPE, cwd=ROOT) as drill:
         cluster.wait_for("the first move", lambda: list_starts(cluster, WEB)[earlier:])
         assert drill.stderr
@@ -108,7 +72,7 @@ def test_interrupted_drill_returns_the_services(cluster: ProcessCluster, number:
 def test_failure_ends_the_drill_and_returns_the_services(cluster: ProcessCluster, fault: str, problem: str) -> None:
     (cluster.directory.parent / f"fault-{fault}-node2").touch()
     with Cluster.open(cluster.directory) as api:
-        report = api.drill(WEB, move=True)
+        [report] = api.drill(WEB)
     failed, back = report.moves
     assert (report.passed, failed.node, failed.downtime_s) == (False, "node2", None)
     assert problem in failed.problem
@@ -126,7 +90,7 @@ def test_optional_member_must_work_where_it_did_and_a_neighbor_stays(cluster: Pr
         api.start("group:app").wait(MAX_WAIT_S)
         cluster.wait_for("the helper", lambda: api.status().services["group:app"].members[2].state == "running")
         api.add_rule("apart", ResourceAffinity([WEB, "group:app"], "negative", strict=False))
-        moves = api.drill("group:app", move=True).moves
+        moves = api.drill("group:app")[0].moves
         api.remove_rule("apart")
     assert [(it.node, it.problem[:11]) for it in moves] == [("node1", ""), ("node3", "proc:helper"), ("node2", "")]
     assert cluster.running_services() == before

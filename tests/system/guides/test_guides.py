@@ -74,13 +74,9 @@ def test_nfs(cluster: GuideCluster) -> None:
 @needs_postgresql
 def test_drill(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
-    cluster.run_on("node1", "hacore drill group:shop")
-    cluster.run_on("node1", "echo '# changed' >> /etc/default/pgsql")
-    cluster.run_on("node3", "rm /dev/disk/by-id/SHARED; sed -i 's/^postgres:x:/&9/' /etc/passwd")
-    output = " ".join(cluster.run_on("node1", "! hacore drill group:shop --move").split())
-    assert "/etc/default/pgsql exists, but is missing or unused on node2" in output
-    assert "node3 not ready ocf:shop-disk: /dev/disk/by-id/SHARED is missing" in output
-    assert "the user postgres differs" in output
+    cluster.run_on("node3", "rm /dev/disk/by-id/SHARED")
+    output = cluster.run_on("node1", "! hacore drill group:shop --yes")
+    assert "move to node3: failed" in output
     assert re.findall(r"move to (\w+): (?:started|healthy)", output) == ["node1", "node2"]
     assert cluster.find_mounts() == cluster.find_address() == {"node2"}
 

@@ -1,36 +1,59 @@
-"""``hacore drill`` with a real master, and with nodes that never answer, like those of version 0.1.0."""
+"""``hacore drill`` with a real master."""
 
 import json
 from typing import Any
 
 import pytest
 
-from hacore.core.documents.node_reports import DRILL_REPORT, drill_request_key
-from hacore.core.documents.schema import STATIC_STATS, lrm_key, status_of
+from hacore.core.documents.schema import STATIC_STATS, lrm_key, resources_of, status_of
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"
 
 
-def run_failing_drill(cluster: FakeCluster) -> Any:
-    result = cluster.run("drill", WEB, "--move", "--timeout", "0.1", "--json")
+def run_failing_drill(cluster: FakeCluster, sid: str = WEB) -> Any:
+    """Return the report of a drill that must move nothing."""
+    result = cluster.run("drill", sid, "--yes", "--json")
     assert result.stdout, result.output
-    report = json.loads(result.stdout)
+    [report] = json.loads(result.stdout)
     assert (result.exit_code, report["passed"], report["moves"]) == (1, False, [])
-    assert cluster.value(drill_request_key(WEB)) is None
     return report
 
 
-def test_silent_and_offline_nodes_are_not_ready(cluster: FakeCluster) -> None:
+def test_nothing_is_moved_without_a_confirmation(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
-    cluster.put(DRILL_REPORT.key("node2"), {"earlier": "an old answer"})
+    with cluster.run_master():
+        cluster.run_ok("start", WEB, "--wait", "9")
+        before, result = cluster.snapshot(), cluster.run("drill", WEB)
+    assert result.exit_code != 0
+    assert f"{WEB} will be stopped" in result.stderr
+    assert cluster.snapshot() == before
+
+
+def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: FakeCluster) -> None:
+    services = {WEB: resource("node1"), "proc:db": resource("node1"), "proc:mail": resource("node2")}
+    cluster.put(RESOURCES, {**services, "proc:off": resource("node3", "stopped")})
+    cluster.run_ok("rules", "add", "pair", WEB, "proc:db", "--together")
+    cluster.run_ok("rules", "add", "home", "proc:mail", "--on", "node2")
+    with cluster.run_master():
+        cluster.run_ok("start", WEB, "--wait", "9")
+        reports = cluster.run_json("drill", "--yes")
+    assert [(report["services"], [move["node"] for move in report["moves"]]) for report in reports] == [
+        (["proc:db", WEB], ["node2", "node3", "node1"]),
+        (["proc:mail"], ["node1", "node3", "node2"]),
+    ]
+    assert all(service.failback for service in resources_of(cluster.snapshot()).values())
+
+
+def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {WEB: resource("node1")})
     with cluster.run_master():
         cluster.run_ok("start", WEB, "--wait", "9")
     with cluster.run_master(online=frozenset({"node1", "node2"})):
-        silent, offline = run_failing_drill(cluster)["standbys"].values()
-    assert silent["verdict"] == offline["verdict"] == "no_answer"
-    assert "node2 has not answered" in silent["remarks"][0]["text"]
-    assert "node3 is not online" in offline["remarks"][0]["text"]
+        result = cluster.run("drill", WEB, "--yes")
+    assert result.exit_code == 1
+    assert "node3 cannot be tried: node3 is not online" in result.stdout
+    assert "move to node2: started" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -48,16 +71,15 @@ def test_excluded_nodes_are_named_with_the_reason(cluster: FakeCluster, command:
         cluster.run_ok("start", WEB, "--wait", "9")
         cluster.run_ok(*command.split())
         report = run_failing_drill(cluster)
-    assert report["standbys"]["node2"]["remarks"] == [{"verdict": "excluded", "text": reason}]
-    assert report["standbys"]["node3"]["verdict"] == "excluded"
-    assert "2G" in report["standbys"]["node3"]["remarks"][0]["text"]
+    assert report["excluded"]["node2"] == reason
+    assert "2G" in report["excluded"]["node3"]
     assert report["obstacles"][0].startswith(f"if node1 fails, {WEB} has no node")
 
 
 def test_stopped_service_is_refused(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", "stopped")})
     with cluster.run_master():
-        assert f"needs {WEB} running" in cluster.run_refused("drill", WEB)
+        assert f"needs {WEB} running" in run_failing_drill(cluster)["obstacles"][0]
 
 
 def test_group_without_a_required_member_is_refused(cluster: FakeCluster) -> None:
@@ -65,10 +87,10 @@ def test_group_without_a_required_member_is_refused(cluster: FakeCluster) -> Non
         cluster.run_ok("add", "group:shop", "--members", "unit:a,unit:b", "--wait", "0")
         cluster.run_ok("start", "group:shop", "--wait", "9")
         cluster.run_ok("stop", "group:shop", "--member", "b")
-        assert "needs group:shop running" in cluster.run_refused("drill", "group:shop", "--timeout", "0")
+        assert "needs group:shop running" in run_failing_drill(cluster, "group:shop")["obstacles"][0]
 
 
-def drill_with_dependents(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, health: str) -> Any:
+def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     """Drill the first service of a chain. Its last running one has this health while the first is on node2."""
 
     def run_round() -> None:
@@ -78,28 +100,25 @@ def drill_with_dependents(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch,
             report = {records["proc:proxy"].request_id: {"": {"state": health}}}
             cluster.put(key, {**cluster.value(key), "health": report})
 
-    monkeypatch.setattr("hacore.admin.api.drill._ask_nodes", lambda *_: {node: {} for node in NODES})
     others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
     cluster.put(RESOURCES, {WEB: resource("node1"), **others})
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
         cluster.run_ok("rules", "add", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
         cluster.run_ok("start", "proc:proxy", "--wait", "9")
-        return json.loads(cluster.run("drill", WEB, "--move", "--move-timeout", "5", "--json").stdout)
+        return json.loads(cluster.run("drill", WEB, "--yes", "--timeout", "5", "--json").stdout)[0]
 
 
-def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    report = drill_with_dependents(cluster, monkeypatch, "healthy")
+def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:
+    report = drill_with_dependents(cluster, "healthy")
     assert (report["passed"], [move["node"] for move in report["moves"]]) == (True, ["node2", "node3", "node1"])
     status = status_of(cluster.snapshot())
     assert (status.services["proc:proxy"].running, status.dependent_stops) == (True, {})
 
 
 @pytest.mark.parametrize(("health", "problem"), [("unhealthy", ""), ("starting", "not done after 5 s: ")])
-def test_dependent_that_does_not_recover_fails_the_drill(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, health: str, problem: str
-) -> None:
-    report = drill_with_dependents(cluster, monkeypatch, health)
+def test_dependent_that_does_not_recover_fails_the_drill(cluster: FakeCluster, health: str, problem: str) -> None:
+    report = drill_with_dependents(cluster, health)
     problem += f"the dependent proc:proxy is not ready (proc:proxy on node3: {health})"
     assert [(move["node"], move["problem"]) for move in report["moves"]] == [("node2", problem), ("node1", "")]
     assert not report["passed"]

@@ -7,7 +7,6 @@ import pytest
 from hacore.services import ServiceError, StartRefusedError, check_definition, drbd, validate
 from hacore.services.drbd import DrbdDriver
 from hacore_lab.testing import ServiceCalls
-from tests.support.inventories import InventoryComparison
 
 SID = "drbd:shop"
 FILES = """\
@@ -94,14 +93,6 @@ def test_unsafe_line_is_refused_with_its_fix(files: Path, old: str, new: str, fi
     assert "s3cret" not in str(at_add.value)
     report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
     assert str(at_add.value) == str(at_start.value) == f"{SID}: {report and report.risk}"
-
-
-def test_drill_finds_a_replica_that_is_down_and_a_different_configuration(files: Path) -> None:
-    nodes = InventoryComparison(files.parent, SID, {}, node="beta")
-    files.write_text(files.read_text().replace("shop on beta:", "shop on alpha:"))
-    assert nodes.list_remarks() == ["not_ready: its replica is not connected and up to date; see `hacore status`"]
-    files.write_text(files.read_text().replace("7789", "7790"))
-    assert nodes.list_remarks()[1:] == ["differs: its DRBD configuration differs from that on alpha"]
 
 
 def test_node_that_the_resource_does_not_name_is_refused(files: Path) -> None:
