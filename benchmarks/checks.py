@@ -23,8 +23,8 @@ from model_check.report.outcome import Verdict
 
 ROOT = Path(__file__).parents[1]
 HACORE = ".venv/bin/hacore protocol"
-TABLE_FILES = ("hacore/core/protocol/tables/lrm_table.py", "hacore/core/protocol/lrm.py")
-"""The LRM's table, and its place up to version 0.1.0."""
+TABLE_FILES = ("hacore/core/protocol/tables/lrm_table.py", "hacore/protocol/tables/lrm_table.py")
+"""The LRM's table, and its place in the last release."""
 GUARD = "RESTART_REQUESTED & RELEASABLE & ~WORKER_RUNNING"
 """The guard of the row ``lrm.active.exit_frozen``."""
 UNSAFE_GUARD = "RESTART_REQUESTED & ~WORKER_RUNNING"

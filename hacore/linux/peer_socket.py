@@ -40,7 +40,7 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     extended: tuple[str, ...] = ()
     """In a ``pong``: the nodes whose leases the sender is extending."""
     wants_round: bool = False
-    """In a ``ping``: the CRM should begin its next round now. Older CRMs ignore this."""
+    """In a ``ping``: the CRM should begin its next round now."""
 
 
 class PeerKeys(NamedTuple):

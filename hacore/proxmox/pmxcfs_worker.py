@@ -268,7 +268,7 @@ class StoreDirectory:
             reason = f"pmxcfs has restarted or rejoined on too many nodes to trust its files; wait {left_s:.1f} s"
             return {**answer, "recovery": f"{self.path}: {reason}"}
         self.record_processes(process_group, names)
-        return {**answer, "patches": True}  # a running daemon of 0.1.0 needs this key
+        return answer
 
     def _measure_recovery_left_s(self, process_group: ProcessGroup, names: list[str]) -> float:
         """Return the rest of this process group's recovery."""

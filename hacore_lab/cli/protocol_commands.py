@@ -62,7 +62,7 @@ Examples:
   hacore tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
   hacore protocol check --only lint --only prove
   hacore protocol check --html report.html --junit report.xml
-  hacore protocol check --upgrade spec/releases/0.1.0.json
+  hacore protocol check --upgrade spec/releases/0.2.0.json
 
 \b
 Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that

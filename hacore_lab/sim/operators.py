@@ -149,7 +149,7 @@ class Operator:
         if resource is None:
             return
         if verb == "if-isolated":
-            resource.if_isolated, resource.reset_if_fenced = args[0], False
+            resource.if_isolated = args[0]
         elif verb == "lock":
             resource.lock = args[0] if args else "backup"
             self.cluster.services.abandoned.discard(sid)

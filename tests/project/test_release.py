@@ -9,8 +9,8 @@ from model_check.checks.table_loader import load_tables
 ROOT = Path(__file__).parents[2]
 
 
-def test_each_release_has_notes_and_tables() -> None:
+def test_last_release_has_notes_and_tables() -> None:
     releases = re.findall(r"^## \[(\d[\d.]*)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert releases[0] == __version__.partition("+")[0]
-    assert {path.stem for path in (ROOT / "spec" / "releases").iterdir()} == set(releases)
+    assert {path.stem for path in (ROOT / "spec" / "releases").iterdir()} == {releases[0]}
     assert load_tables(ROOT / "spec" / "releases" / f"{releases[0]}.json")

@@ -43,8 +43,6 @@ from hacore.node.stores.encoding import encode_value
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS)
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
-FORMER_SERVICE_KEYS = ("reset_if_fenced",)
-"""Keys of version 0.1.0 that are read, but not exported."""
 SETTING_TYPES = {
     **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},
     **{f"timing.{name}": float for name in TIMING_NAMES},
@@ -210,7 +208,7 @@ def _parse_service(sid: str, entry: JSON) -> Resource:
     from hacore.services import validate
 
     table = _get_table({sid: entry}, sid, "services")
-    _check_keys(table, ("node", *SERVICE_KEYS, *FORMER_SERVICE_KEYS), "services", sid)
+    _check_keys(table, ("node", *SERVICE_KEYS), "services", sid)
     with locate("services", sid):
         check_sid(sid)
         resource = msgspec.convert({"node": "", **table}, Resource)
@@ -291,10 +289,9 @@ def make_schema() -> dict[str, JSON]:
         definition["additionalProperties"] = False
     service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
     service |= {name: _describe_setting(declared) for name, declared in SERVICE_SETTINGS.items()}
-    service |= {key: service[key] | {"deprecated": True} for key in FORMER_SERVICE_KEYS}
     service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
     service["member_health"]["additionalProperties"] = service["health"]
-    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS, *FORMER_SERVICE_KEYS)})
+    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
     settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
     settings |= {name: _describe_setting(declared) for name, declared in CLUSTER_SETTINGS.items()}
     timing = {name.removeprefix("timing."): settings.pop(name) for name in SETTING_TYPES if "." in name}

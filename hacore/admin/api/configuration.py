@@ -66,11 +66,9 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import ArgumentError, InvalidInputError, RefusedError
-from hacore.core.evidence.units import is_timer
 from hacore.core.manager.dry_run import Plan, assign_first_nodes, check_change, plan, with_documents
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
-from hacore.core.protocol.locks import EXTENDS_LEASES, SEES_TIMERS, heartbeat_key
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import timing_of
@@ -232,8 +230,6 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
-        if "if_isolated" in options:
-            changed["reset_if_fenced"] = False  # it would outrank the new value
         return msgspec.convert({**dump(_drop_former_members(resource, config)), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
@@ -447,34 +443,6 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
                 refuse_group_member(new.services, sid)
     if new.services != old.services:
         check_change(snapshot, revision.result, describe_service)
-        _check_timers_are_seen(revision)
-
-
-def _check_timers_are_seen(revision: Revision) -> None:
-    """Raise RefusedError if a timer comes under management while a node has version 0.1.0.
-
-    Such a node reports an active timer as absent, and as the master admits a group's new timer without a search.
-    """
-    outdated = [node for node in members_of(revision.snapshot) if _overlooks_timers(revision.snapshot, node)]
-    if outdated and (timers := _list_timers(revision.new) - _list_timers(revision.old)):
-        raise RefusedError(
-            f"{min(timers)} could run twice, because version 0.1.0 does not see timers; nothing was changed; "
-            f"upgrade hacore on {', '.join(outdated)} first"
-        )
-
-
-def _overlooks_timers(snapshot: Snapshot, node: str) -> bool:
-    heartbeat = snapshot[heartbeat_key(node)].value
-    return isinstance(heartbeat, dict) and EXTENDS_LEASES in heartbeat and SEES_TIMERS not in heartbeat
-
-
-def _list_timers(configuration: Configuration) -> set[str]:
-    """Return the timers that are managed. Uses that name a service, such as ``proc:egg.timer``, are no units."""
-    timers: set[str] = set()
-    for sid, resource in _list_managed(configuration.services).items():
-        uses = {*describe_service(sid, resource.config).uses} - {sid, *resource.part_ids()}
-        timers.update(filter(is_timer, uses))
-    return timers
 
 
 def check_rules_are_followed(revision: Revision, locate: Locator = _without_place) -> None:

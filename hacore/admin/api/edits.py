@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_configured, get_managed, refuse_group_member, require_member
 from hacore.admin.api.cluster_file import (
-    FORMER_SERVICE_KEYS,
     SERVICE_KEYS,
     ClusterFile,
     Difference,
@@ -268,7 +267,7 @@ def _merge_file(
 
 
 def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
-    new = replace(old, **{key: getattr(wanted, key) for key in (*SERVICE_KEYS, *FORMER_SERVICE_KEYS)})
+    new = replace(old, **{key: getattr(wanted, key) for key in SERVICE_KEYS})
     if old.state == "ignored" and new.state != "ignored" and wanted.node:  # it comes under management, like a new one
         new = replace(new, node=wanted.node)
     return _update_version(old, new, restart=restart)
@@ -510,8 +509,7 @@ def change_service(
     new = _update_version(current, configure(sid, current, options), restart=restart)
     if not check and _needs_admission(snapshot, sid, options):
         new = replace(new, searched_version=new.version)
-    # A killed `hacore set` of version 0.1.0 leaves its proposal behind.
-    return old.with_service(sid, replace(new, proposed_config={}, proposal_id=""))
+    return old.with_service(sid, new)
 
 
 def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:

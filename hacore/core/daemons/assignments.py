@@ -246,11 +246,6 @@ class NodeDuties:
     def services_to_find(self) -> Sequence[Job]:
         """New services of other nodes, and proposed configurations: neither must run here already."""
         proposed = [
-            Job(resource.proposal_id, sid, "new", resource.proposed_config, here=False)
-            for sid, resource in sorted(self.resources.items())
-            if resource.proposal_id and resource.node != self.node
-        ]
-        proposed += [
             Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
             for sid, entry in sorted(self.admitted.items())
             if entry.proposal_id and sid not in dict(self.local_records)

@@ -17,7 +17,7 @@ from transitions import EventData, Machine
 
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
-from hacore.core.protocol.locks import EXTENDS_LEASES, SEES_TIMERS, heartbeat_key
+from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import (
     JSON,
     Clock,
@@ -408,8 +408,7 @@ class Daemon(StateMachine):
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the node's next heartbeat, by its key."""
         at_s = yield from ask(WallClock())
-        heartbeat = {"by": self.name, "at_s": round(at_s, 1), EXTENDS_LEASES: True, SEES_TIMERS: True}
-        return {heartbeat_key(self.node): heartbeat}
+        return {heartbeat_key(self.node): {"by": self.name, "at_s": round(at_s, 1)}}
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the documents to write together with a heartbeat."""

@@ -106,7 +106,7 @@ class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defau
     """Whether they also stop and restart with those in ``after``. Implies ``strict``."""
 
     def __post_init__(self) -> None:
-        self.strict = self.strict or self.restart  # stored, so that version 0.1.0 at least keeps the order of starts
+        self.strict = self.strict or self.restart
         _check_resources(self.resources)
         _check_resources(self.after)
         if not 0 <= self.timeout_s < inf:

@@ -80,7 +80,7 @@ RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 RELEASE_MODES = frozenset({"restart", "disarm"})
 """Modes by which an LRM requests release from guarding its services; each request has its own generation."""
 PROPOSAL_PREFIX = "proposal "
-"""The beginning of each ``Resource.proposal_id``."""
+"""The beginning of each ``Admitted.proposal_id``."""
 
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
@@ -220,7 +220,7 @@ class ServiceConfig(msgspec.Struct):
     """The settings of the service's type."""
     health: dict[str, Any] = {}
     """The settings of its health check: see hacore.core.documents.checks. Only hosts examine them, because traces hide
-    them. They are not in ``config``, because a node of version 0.1.0 would refuse to start the service."""
+    them."""
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
     optional_members: list[str] = []
@@ -239,8 +239,8 @@ MEMBER_LISTS = ("optional_members", "stopped_members")
 class Resource(ServiceConfig, omit_defaults=True):
     """The entry of one service in the document ``resources``: its configuration, and the progress of changes."""
 
-    reset_if_fenced: bool = False
-    """Version 0.1.0's form of ``if_isolated = "reset"``. Each implies the other, so that both versions obey them."""
+    reset_if_fenced: None = None
+    """A retired field. It makes the entry invalid, because an unknown field would be ignored, and permit a kill."""
     version: int = 0
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
@@ -249,12 +249,8 @@ class Resource(ServiceConfig, omit_defaults=True):
     """By the name of a group's member: how many restarts of that member were requested."""
     added_versions: dict[str, int] = {}
     """By the id of a member that was added to an existing group: the first version that has the member."""
-    proposed_config: dict[str, Any] = {}
-    """Written only by `hacore set` of version 0.1.0: a configuration for which the other nodes must search."""
-    proposal_id: str = ""
-    """The request id of these reports; empty if no change is proposed."""
     searched_version: int = 0
-    """The version for which the master need not search: by `hacore set --no-check`, or after these reports."""
+    """The version for which the master need not search, because of `hacore set --no-check`."""
 
     def __post_init__(self) -> None:
         for name, setting in _SERVICE_LIMITS:
@@ -262,8 +258,6 @@ class Resource(ServiceConfig, omit_defaults=True):
         if self.max_relocate < 0:
             raise ValueError("max_relocate must be at least 0")
         parse_memory(self.memory or "0")
-        if self.reset_if_fenced or self.if_isolated == "reset":
-            self.if_isolated, self.reset_if_fenced = "reset", True
 
     def is_safe_to_kill(self, settings: Settings) -> bool:
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""

@@ -245,6 +245,12 @@ def read_root_password(directory: Path) -> str:
     return (directory / "authority" / "root-password").read_text().rstrip("\n")
 
 
+def extract_root_password(archive: bytes) -> str:
+    """Return the same password from an archive that has the authority."""
+    (password,) = (content for entry, content in _unpack(archive) if entry.name.endswith("/root-password"))
+    return password.decode().rstrip("\n")
+
+
 def read_addresses(directory: Path, node: str) -> list[str]:
     """Return the addresses for which the authority has last issued the certificate of a node."""
     path = directory / "authority" / f"{node}.tar"

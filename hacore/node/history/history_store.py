@@ -51,7 +51,7 @@ MAX_ATTEMPTS = 100
 """How often a write is tried. A conflict means that another writer succeeded."""
 MAX_DIFFERENCES = 20
 """How many values of one change are recorded."""
-BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version", "proposed_config", "proposal_id"})
+BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version"})
 """The fields of a service that commands write for the daemons."""
 
 

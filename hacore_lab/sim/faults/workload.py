@@ -212,7 +212,7 @@ class Workload(FaultActions):
         resources = self.operator.resources
         if sid not in resources:
             return ""
-        resources[sid] = replace(resources[sid], reset_if_fenced=False, **changes)
+        resources[sid] = replace(resources[sid], **changes)
         return f"an operator sets {changes} for {sid}" if self._try_to_write(RESOURCES, dump(resources)) else ""
 
     def _change_cluster(self, **changes: JSON) -> str:

@@ -141,7 +141,7 @@ def test_change_that_keeps_the_unit_needs_no_reports(api: Cluster, reports: dict
 
 
 def test_proposal_is_hidden_in_traces() -> None:
-    assert "s3cret" not in str(hide_document(RESOURCES, {SID: {"proposed_config": {"parameters": {"a": "s3cret"}}}}))
+    assert "s3cret" not in str(hide_document(ADMITTED, {SID: {"proposed_config": {"parameters": {"a": "s3cret"}}}}))
 
 
 def test_definition_that_is_stored_but_held_back_is_awaited_too(

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.locks import heartbeat_key
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
@@ -103,23 +102,3 @@ def test_job_of_a_timer_is_used_exclusively(cluster: FakeCluster, other: str) ->
     add(cluster, "group:a --members unit:a.timer")
     cluster.run_ok("set", "group:a", "--set", "a.timer.job=job.service")
     assert "group:a manages job.service already" in cluster.run_refused("add", *other.split())
-
-
-@pytest.mark.parametrize(
-    "command",
-    [
-        "add unit:b.timer",
-        "add unit:b --set unit=b.timer",
-        "set group:a --members unit:a.timer,unit:b.timer",
-        "set unit:ignored.timer --state started",
-    ],
-)
-def test_new_timer_is_refused_until_all_nodes_are_upgraded(cluster: FakeCluster, command: str) -> None:
-    add(cluster, "group:a --members unit:a.timer")
-    old_heartbeat = {"by": "crm", "at_s": 1.0, "extends_leases": True}
-    cluster.put(heartbeat_key("node2"), old_heartbeat)
-    add(cluster, "unit:ignored.timer --state ignored")
-    add(cluster, "proc:egg.timer --command true")
-    assert "upgrade hacore on node2 first" in cluster.run_refused(*command.split())
-    cluster.put(heartbeat_key("node2"), {**old_heartbeat, "sees_timers": True})
-    cluster.run_ok(*command.split(), "--dry-run")

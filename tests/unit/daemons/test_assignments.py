@@ -245,15 +245,11 @@ def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
     duties = node_duties(
         new, record_on("n1", "new"), record_on("n2", "new", arrived=True), record_on("n2", "error"), new
     )
-    configured = {
-        **duties.configured,
-        "proc:0": Resource("n2", proposal_id="a"),
-        "proc:1": Resource("n1", proposal_id="b"),
-    }
+    configured = {**duties.configured}
     del configured["proc:4"]
     admitted = {f"proc:{number}": Admitted({}, 1, proposal_id=id_) for number, id_ in enumerate(("c", "d", ""))}
     jobs = replace(duties, configured=configured, admitted=admitted).services_to_find
-    assert jobs == [Job(id_, "proc:0", "new", {}, here=False) for id_ in "ac7"]
+    assert jobs == [Job(id_, "proc:0", "new", {}, here=False) for id_ in "c7"]
 
 
 def test_job_has_the_releases_and_declarations_of_its_service() -> None:

@@ -194,7 +194,7 @@ def test_no_transaction_is_sent_if_a_condition_is_known_to_fail() -> None:
     _, asked = drive(lamp.run_round(), make_answers())
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
     assert [each for each in asked if isinstance(each, Transact)] == [
-        Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8, "extends_leases": True, "sees_timers": True}})
+        Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8}})
     ]
 
 

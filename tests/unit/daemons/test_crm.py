@@ -232,7 +232,7 @@ def test_marked_or_isolated_requester_is_recognized(fencing: CrmBench) -> None:
 
 def test_departing_crm_stays_in_silence_while_it_is_asked(crm: CrmBench) -> None:
     crm.perform(HEARTBEAT)
-    assert crm.store["heartbeat/n1"].value == {"by": "crm", "at_s": 0.1, "extends_leases": True, "sees_timers": True}
+    assert crm.store["heartbeat/n1"].value == {"by": "crm", "at_s": 0.1}
     assert not crm.finds(table.DEPARTURE_PENDING)
     crm.daemon.signals = frozenset({"shutdown"})
     assert crm.finds(table.DEPARTURE_PENDING)

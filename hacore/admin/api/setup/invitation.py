@@ -19,7 +19,6 @@ from hacore.node.config.credentials import (
     create_credentials,
     pack_installed,
     read_addresses,
-    read_root_password,
 )
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import has_authority, load_config
@@ -35,11 +34,9 @@ class Invitation(msgspec.Struct, frozen=True):
     """The addresses for which the certificate of the machine's etcd member is valid."""
     nodes: list[str]
     endpoints: list[str]
-    root_password: str
-    """For adding the etcd member, because the archives of version 0.1.0 lack it."""
     archive: bytes
     """The machine's certificates and passwords: see :mod:`hacore.node.config.credentials`."""
-    common: CommonSettings = msgspec.field(default_factory=CommonSettings)
+    common: CommonSettings
 
     def to_json(self) -> bytes:
         return msgspec.json.encode(self)
@@ -65,7 +62,7 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
     archive = create_credentials(directory, {name: known}, with_authority=True).read_archive(name)
     common = CommonSettings.read(directory, snapshot)
-    return Invitation(name, known, nodes, [*store.endpoints], read_root_password(directory), archive, common)
+    return Invitation(name, known, nodes, [*store.endpoints], archive, common)
 
 
 def invite_itself(directory: Path) -> Invitation | None:

@@ -23,7 +23,7 @@ from hacore.admin.explain.findings import refuse_failures
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.credentials import has_same_passwords, install_archive, install_authority
+from hacore.node.config.credentials import extract_root_password, has_same_passwords, install_archive, install_authority
 from hacore.node.config.directory import POLL_INTERVAL_S
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.template import format_witness_config, write_config
@@ -79,7 +79,7 @@ def join_cluster(
     _check_invitation(directory, invitation, is_witness)
     report("installing certificates and passwords")
     install_archive(directory, invitation.archive, with_etcd=False)
-    admin = open_admin(directory, invitation.endpoints, invitation.root_password)
+    admin = open_admin(directory, invitation.endpoints, extract_root_password(invitation.archive))
     etcd_members = admin.list_members()
     address = _choose_address(invitation, etcd_members, is_witness)
     if address:

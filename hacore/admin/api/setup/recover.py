@@ -86,7 +86,7 @@ def _decide(directory: Path, address: str, report: Report) -> None:
     if may_be_old := read_note() is None:
         report("stopping hacore and its services on this machine, because its data may be old")
         control_unit("stop", "hacore")
-    etcd_member.install_unit_settings()  # version 0.1.0 wrote fewer
+    etcd_member.install_unit_settings()  # without them, etcd would ignore the hold and the decision
     reload_units()
     etcd_member.hold_member()
     try:  # a machine that has booted meanwhile may have reached the store
