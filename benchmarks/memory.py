@@ -23,7 +23,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from benchmarks.failover import export_build
-from hacore.node.config.credentials import CertificateAuthority
+from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import ROOT, find_processes, hacore_command, kill_processes
 from tests.support.etcd.cluster import wait_for

@@ -28,8 +28,8 @@ NOT_NEEDED_FOR_SAFETY = {
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "services.check_runner",
+        "node.stores.etcd_watch",
     ),
-    "they serve operators' commands, and no daemon calls them": ("node.stores.etcd_admin",),
     "the count is for real machines with etcd, which use no other store": ("proxmox.pmxcfs*",),
 }
 """Patterns of modules below ``hacore``, by the reason."""

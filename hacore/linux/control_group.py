@@ -82,12 +82,6 @@ class ControlGroup:
             self.path.unlink(missing_ok=True)
 
 
-def remove_empty_cgroups(directory: Path) -> None:
-    """Remove the empty cgroups of all services whose links are in ``directory``."""
-    for link in directory.glob("*.group"):
-        ControlGroup(link).remove()
-
-
 def find_linked_cgroup(link: Path, name: str) -> ControlGroup:
     """Return the cgroup behind ``link``, or the one that :func:`create_cgroup` would use if the link is missing."""
     return ControlGroup(link if link.is_symlink() else _default_path(link, name) or link)

@@ -99,19 +99,6 @@ def abort_connection(connection: TcpConnection) -> None:
     list(_ask(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
 
 
-def can_abort_connections() -> bool:
-    """Whether the kernel aborts a connection of this process to itself. Raises PermissionError without root."""
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
-        address = socket.inet_aton("127.0.0.1")
-        try:
-            abort_connection(TcpConnection(address, client.getsockname()[1], address, server.getsockname()[1]))
-        except PermissionError:
-            raise
-        except OSError:
-            return False
-    return True
-
-
 def _ask(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, flags, 0, 0) + request)

@@ -292,24 +292,7 @@ def reap() -> Iterator[tuple[int, int]]:
 
 def descendants(pid: int) -> list[int]:
     """Return the pids of the living descendants of ``pid``, without ``pid`` itself."""
-    return sorted(process.pid for process in _find_descendants(pid) if is_alive(process))
-
-
-def kill_descendants(pid: int, timeout_s: float = 5.0) -> None:
-    """Kill all descendants of the subreaper ``pid``. Returns and raises like :meth:`TreeKill.finish`."""
-    TreeKill.of_descendants(pid, ()).finish(timeout_s, f"processes below {pid}")
-
-
-def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
-    """Kill the processes that were started with one of ``NAME=VALUE`` in their environment, and their descendants.
-
-    The caller and its ancestors are excluded. Returns how many processes were found. A process that has overwritten its
-    own environment, and whose marked ancestors are all dead, is not found. Raises TimeoutError if some survive.
-    """
-    marks = {f"{name}={value}".encode() for value in values}
-    kill = TreeKill(lambda: _find_marked(marks))
-    kill.finish(timeout_s, f"processes marked with {name}")
-    return sum(1 for process in kill.seen if process.start_ticks)
+    return sorted(process.pid for process in find_descendants(pid) if is_alive(process))
 
 
 class TreeKill:
@@ -337,12 +320,7 @@ class TreeKill:
     def of_tree(cls, pid: int) -> TreeKill:
         """Kill ``pid`` and all its descendants. It should be an unreaped child: another pid may have been reused."""
         root = read_process(pid)
-        return cls(lambda: _find_descendants(pid), root) if root else cls(set)
-
-    @classmethod
-    def of_descendants(cls, pid: int, excluded: Collection[int]) -> TreeKill:
-        """Kill the descendants of ``pid``, except those in ``excluded`` and their descendants."""
-        return cls(lambda: _find_descendants(pid, excluded))
+        return cls(lambda: find_descendants(pid), root) if root else cls(set)
 
     def step(self) -> bool:
         """Do what is possible now; True once all processes are gone. Takes little more than MAX_STEP_S at most."""
@@ -387,7 +365,7 @@ class TreeKill:
         return True
 
 
-def _find_descendants(root: int, excluded: Collection[int] = ()) -> set[Process]:
+def find_descendants(root: int, excluded: Collection[int] = ()) -> set[Process]:
     """Return the descendants of ``root``, zombies included, except those in ``excluded`` and their descendants.
 
     A child that vanished before it could be read is in the set with start time 0. It matches no process, but shows that
@@ -406,25 +384,3 @@ def _find_descendants(root: int, excluded: Collection[int] = ()) -> set[Process]
             else:
                 found[pid] = Process(pid, 0)
     return set(found.values())
-
-
-def _ancestors(pid: int) -> set[int]:
-    """Return ``pid`` and the pids of all its ancestors."""
-    found: set[int] = set()
-    while pid and (process := read_process(pid)):
-        found.add(pid)
-        pid = process.parent
-    return found
-
-
-def _find_marked(marks: set[bytes]) -> set[Process]:
-    """Return the processes that have one of ``marks`` in their environment, and their descendants."""
-    excluded = _ancestors(os.getpid())
-    found: set[Process] = set()
-    for pid in pids():
-        if pid in excluded:
-            continue
-        process = read_process(pid)  # before the environment: if the pid is reused in between, no process matches
-        if process and marks.intersection((read_file(f"/proc/{pid}/environ") or b"").split(b"\0")):
-            found |= {process} | _find_descendants(pid, excluded)
-    return found

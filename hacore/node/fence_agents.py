@@ -198,18 +198,6 @@ def _suggest_name(metadata: AgentMetadata, name: str) -> str:
     return f"; did you mean '{similar[0]}'?" if similar else ""
 
 
-def identify_target(metadata: AgentMetadata, values: Mapping[str, Any]) -> dict[str, str]:
-    """Return the parameters that say which machine a device switches, under their current names: all but secrets, the
-    user, and how the agent proceeds."""
-    described = ((metadata.parameters.get(name), value) for name, value in values.items())
-    return {
-        parameter.name: value
-        for parameter, value in described
-        if parameter and isinstance(value, str)
-        if parameter.name != "username" and parameter.type not in {"boolean", "second"}
-    }
-
-
 def drop_false_booleans(metadata: AgentMetadata, values: Mapping[str, str]) -> dict[str, str]:
     """Return the values without booleans that are false by default anyway.
 
@@ -257,7 +245,7 @@ class RefusedAgentError(PowerError):
 
 
 @dataclass(frozen=True, slots=True)
-class _Outlet:
+class Outlet:
     """One power outlet, or one machine, that an agent switches."""
 
     agent: str
@@ -311,37 +299,6 @@ def query_status(device: FenceDevice, until_s: float) -> str:
     return _read_state(_find_outlets(device, until_s), until_s)
 
 
-def validate_device(device: FenceDevice, until_s: float) -> AgentMetadata:
-    """Return the agent's metadata. Raises :class:`PowerError` if the device can never work as configured. Does not
-    connect to it.
-
-    The files of secrets need not exist on this machine.
-    """
-    agent = device["agent"]
-    metadata = read_metadata(agent, until_s)
-    values = {name: value if isinstance(value, str) else None for name, value in device.get("parameters", {}).items()}
-    _require_valid_parameters(agent, metadata, values)
-    if "validate-all" in metadata.actions:
-        parameters = {name: "secret" if value is None else value for name, value in values.items()}
-        _run_action(_Outlet(agent, drop_false_booleans(metadata, parameters)), "validate-all", until_s)
-    return metadata
-
-
-def find_agents(timeout_s: float) -> dict[str, str]:
-    """Return the installed agents by name, each with the reason why it cannot be used, or an empty string."""
-
-    def explain_refusal(agent: str) -> str:
-        try:
-            read_metadata(agent, now_s() + timeout_s)
-        except PowerError as problem:
-            return problem.reason if isinstance(problem, RefusedAgentError) else str(problem)
-        return ""
-
-    agents = _installed_agents()
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        return dict(zip(agents, pool.map(explain_refusal, agents), strict=True))
-
-
 def read_metadata(agent: str, until_s: float) -> AgentMetadata:
     """Return the agent's metadata. Raises :class:`RefusedAgentError` if hacore cannot rely on the agent."""
     program = _find_program(agent)
@@ -356,7 +313,7 @@ def read_metadata(agent: str, until_s: float) -> AgentMetadata:
 
 
 def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
-    output = _run_agent(_Outlet(agent, {}), "metadata", until_s).stdout
+    output = _run_agent(Outlet(agent, {}), "metadata", until_s).stdout
     try:
         metadata = parse_metadata(output)
     except ParseError:
@@ -367,12 +324,12 @@ def _query_metadata(agent: str, until_s: float) -> AgentMetadata:
     return metadata
 
 
-def _require_valid_parameters(agent: str, metadata: AgentMetadata, values: Mapping[str, str | None]) -> None:
+def require_valid_parameters(agent: str, metadata: AgentMetadata, values: Mapping[str, str | None]) -> None:
     if errors := list(find_parameter_errors(metadata, values)):
         raise PowerError(f"{agent}: {'; '.join(errors)} (see {agent} -o metadata)")
 
 
-def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
+def _find_outlets(device: FenceDevice, until_s: float) -> list[Outlet]:
     """Return what the device switches, one outlet per plug. Raises :class:`PowerError` if hacore cannot use it.
 
     Agents accept a list of plugs, but some, such as fence_apc_snmp, switch only the first one and then report off. The
@@ -381,31 +338,31 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[_Outlet]:
     agent = device["agent"]
     metadata = read_metadata(agent, until_s)
     values = {name: _read_value(value) for name, value in device.get("parameters", {}).items()}
-    _require_valid_parameters(agent, metadata, values)
+    require_valid_parameters(agent, metadata, values)
     parameters = drop_false_booleans(metadata, values)
     if is_bmc(device) and "power_wait" in metadata.parameters:
         parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
     plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
     if plug_name is None or "plug_separator" not in metadata.parameters:
-        return [_Outlet(agent, parameters)]
+        return [Outlet(agent, parameters)]
     plugs = parameters[plug_name].split(parameters.get("plug_separator", ","))
-    return [_Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
+    return [Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
 
 
-def _cut_power(device: Device, outlets: Sequence[_Outlet], until_s: float) -> None:
+def _cut_power(device: Device, outlets: Sequence[Outlet], until_s: float) -> None:
     """Switch a device's outlets off. Raises :class:`PowerError` at the first answer that does not count."""
     for outlet in outlets:
-        was_off = ALREADY_OFF in _run_action(outlet, "off", until_s).lower()
+        was_off = ALREADY_OFF in run_action(outlet, "off", until_s).lower()
         if doubt := explain_doubtful_switch(device, was_off=was_off):
             raise PowerError(doubt)
 
 
-def _read_state(outlets: Sequence[_Outlet], until_s: float) -> str:
+def _read_state(outlets: Sequence[Outlet], until_s: float) -> str:
     """Return ``off`` if all outlets of a device are off, otherwise ``on``."""
     return "off" if {_read_outlet_state(outlet, until_s) for outlet in outlets} == {"off"} else "on"
 
 
-def _read_outlet_state(outlet: _Outlet, until_s: float) -> str:
+def _read_outlet_state(outlet: Outlet, until_s: float) -> str:
     result = _run_agent(outlet, "status", until_s)
     words = {line.strip().lower() for line in result.stdout.splitlines()}
     for state, expected in (("on", STATUS_ON), ("off", STATUS_OFF)):
@@ -414,7 +371,7 @@ def _read_outlet_state(outlet: _Outlet, until_s: float) -> str:
     raise PowerError(_failure_message(outlet, "status", result))
 
 
-def _run_action(outlet: _Outlet, action: str, until_s: float) -> str:
+def run_action(outlet: Outlet, action: str, until_s: float) -> str:
     """Return the agent's output. Raises :class:`PowerError` if the action failed."""
     result = _run_agent(outlet, action, until_s)
     if result.returncode != 0:
@@ -422,7 +379,7 @@ def _run_action(outlet: _Outlet, action: str, until_s: float) -> str:
     return result.stdout
 
 
-def _failure_message(outlet: _Outlet, action: str, result: subprocess.CompletedProcess[str]) -> str:
+def _failure_message(outlet: Outlet, action: str, result: subprocess.CompletedProcess[str]) -> str:
     """Return what failed, with the line of the agent's output that explains it; often that is not the last one."""
     lines = [line.strip() for line in (result.stdout + "\n" + result.stderr).splitlines()]
     lines = [line for line in lines if line and not line.endswith(_USAGE_HINT)]
@@ -438,7 +395,7 @@ def _search_path() -> str:
     return f"{os.environ.get('PATH', '')}:{AGENT_PATH}"
 
 
-def _installed_agents() -> list[str]:
+def list_installed_agents() -> list[str]:
     found = {path.name for directory in _search_path().split(":") for path in Path(directory).glob("fence_*")}
     return sorted(name for name in found if shutil.which(name, path=_search_path()))
 
@@ -446,13 +403,13 @@ def _installed_agents() -> list[str]:
 def _find_program(agent: str) -> Path:
     program = shutil.which(agent, path=_search_path())
     if program is None:
-        similar = get_close_matches(agent, _installed_agents(), 1)
+        similar = get_close_matches(agent, list_installed_agents(), 1)
         fix = f"did you mean {similar[0]}?" if similar else "install the package fence-agents on this node"
         raise PowerError(f"{agent} is not installed; {fix}")
     return Path(program)
 
 
-def _run_agent(outlet: _Outlet, action: str, until_s: float) -> subprocess.CompletedProcess[str]:
+def _run_agent(outlet: Outlet, action: str, until_s: float) -> subprocess.CompletedProcess[str]:
     """Return the agent's exit code and output. No process of the agent is left afterwards."""
     program = _find_program(outlet.agent)
     left_s = until_s - now_s()

@@ -34,14 +34,14 @@ from typing import Any, NoReturn, TypeAlias
 
 from hacore.admin.api.node_queries import LocalClusterError
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_cgroups
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
 from hacore.linux.own_process import own_command, set_realtime_priority
-from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, kill_descendants, kill_marked, reap
+from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, find_descendants, reap
 from hacore.linux.unix_socket import Connection, Message, Server, serve
 from hacore.node.config.directory import create, read_members, read_settings, timing_of
 from hacore_lab.local.emulated_watchdog import EmulatedWatchdog
+from hacore_lab.local.process_kills import kill_descendants, kill_marked, remove_empty_cgroups
 
 NODE_VARIABLE = "HACORE_NODE"
 """The environment variable of all processes of a node that contains the absolute path of the node's directory."""
@@ -228,7 +228,7 @@ class LocalCluster:
         host.pid = None
         host.watchdog.power_cycle()
         inits = [other.pid for other in self._hosts.values() if other.pid is not None]
-        self._orphan_kill = TreeKill.of_descendants(os.getpid(), inits)
+        self._orphan_kill = TreeKill(lambda: find_descendants(os.getpid(), inits))
         self._orphan_kill.step()
         if host.kill is not None:
             return  # it was killed by a power-off

@@ -21,8 +21,8 @@ WALL_CLOCK = {
 """It jumps, and it can be set. Durations are measured on CLOCK_BOOTTIME."""
 
 WALL_CLOCK_ALLOWED = {
-    *("hacore/node/watchdogs/watchdog_info.py", "hacore/linux/clock.py"),
-    "hacore/node/config/credentials.py",  # certificates expire by the wall clock
+    *("hacore/admin/machine/watchdog_tools.py", "hacore/linux/clock.py"),
+    "hacore/admin/machine/credentials.py",  # certificates expire by the wall clock
 }
 """Files that read dates for operators. No daemon decides anything by them."""
 

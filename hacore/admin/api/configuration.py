@@ -33,6 +33,7 @@ from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameter
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.conditions import Condition, WarningCode
 from hacore.admin.explain.findings import refuse_failures
+from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import KINDS, validate_checks, validate_member_lists
 from hacore.core.documents.node_reports import describe_doubtful_start, sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets, refuse_masks
@@ -73,7 +74,7 @@ from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import load_config, state_path
-from hacore.node.fence_agents import AgentMetadata, identify_target
+from hacore.node.fence_agents import AgentMetadata
 from hacore.services.local_host import open_service
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED)
@@ -551,7 +552,7 @@ class _MachineChecks:
             yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
-        from hacore.node.fence_agents import validate_device
+        from hacore.admin.machine.fence_devices import validate_device
 
         key = repr(device)
         if key not in self._metadata:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ from hacore.core.protocol.durations import Timing
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup, unavailable_reason
 from hacore.linux.file_locks import lock_holder_pid
-from hacore.linux.netlink import can_abort_connections
+from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import is_active, is_enabled
 from hacore.node.config.machine import Config, Risk, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
@@ -214,3 +215,16 @@ def check_pacemaker() -> Iterator[Finding]:
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
         fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
         yield warn(Code.PACEMAKER_FOUND, text, fix)
+
+
+def can_abort_connections() -> bool:
+    """Whether the kernel aborts a connection of this process to itself. Raises PermissionError without root."""
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        address = socket.inet_aton("127.0.0.1")
+        try:
+            abort_connection(TcpConnection(address, client.getsockname()[1], address, server.getsockname()[1]))
+        except PermissionError:
+            raise
+        except OSError:
+            return False
+    return True

@@ -104,8 +104,9 @@ def _remove_etcd_member(directory: Path, name: str, *, dry_run: bool) -> bool:
     """Remove the etcd member with this name if it no longer runs, and return whether there was such a member."""
     if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
         return False
-    from hacore.node.config.credentials import is_authority_shared
-    from hacore.node.runtime.etcd_member import find_host, is_listening, load_backend, open_admin
+    from hacore.admin.machine.credentials import is_authority_shared
+    from hacore.admin.machine.etcd_setup import is_listening
+    from hacore.node.runtime.etcd_member import find_host, load_backend, open_admin
 
     if not is_authority_shared(directory):
         return False

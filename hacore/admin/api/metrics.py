@@ -14,10 +14,10 @@ from prometheus_client.registry import Collector
 from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus
 from hacore.admin.explain.cluster_view import Samples, list_state_samples
+from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.node.config.machine import load_config
 from hacore.node.stores import StoreError
-from hacore.node.stores.etcd_admin import SpaceReport
 from hacore.node.watchdogs.watchdog_info import describe
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +16,15 @@ from hacore.admin.api.store_access import StoreConnection, read
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import (
+    Snapshot,
+)
 from hacore.linux.clock import now_s
+from hacore.linux.peer_socket import PeerMessage, PeerSocket
 from hacore.linux.unix_socket import Message, SocketClient, connect
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import Config, ConfigError, load_config, state_path
-from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers, request_round
+from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
 from hacore.node.stores import Store
 
 OUTAGE_WARNING = (
@@ -138,7 +141,7 @@ class DeviceStatus(Struct, frozen=True):
 
 def list_agents() -> dict[str, str]:
     """Return the fence agents on this machine, each with the reason why it cannot be used, or with ""."""
-    from hacore.node.fence_agents import find_agents
+    from hacore.admin.machine.fence_devices import find_agents
 
     return find_agents(VALIDATION_TIMEOUT_S)
 
@@ -192,3 +195,10 @@ def _query_device(level: int, device: FenceDevice, *, timeout_s: float) -> Devic
     except PowerError as unknown:
         problem = str(unknown)
     return DeviceStatus(level, device.agent, state, round(now_s() - begin_s, 1), problem)
+
+
+def request_round(directory: PeerDirectory, config: Config, node: str) -> None:
+    """Ask the CRM of a node to begin its next round now. The request may be lost or ignored. Raises OSError."""
+    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
+        for endpoint in directory.find_endpoints(node, config.node):
+            socket.send(PeerMessage("ping", "", node, "", 0, wants_round=True), endpoint)

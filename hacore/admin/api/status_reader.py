@@ -31,6 +31,8 @@ from hacore.admin.explain.cluster_view import (
     timing_or_default,
 )
 from hacore.admin.explain.conditions import Condition, Severity, WarningCode, find_conditions, find_etcd_conditions
+from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
+from hacore.admin.machine.relay import RelayedStore, serve_client
 from hacore.core.documents.schema import PAIR_KEY, Command, Disarm, Refusal, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
@@ -46,8 +48,6 @@ from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_admin import SpaceReport
-from hacore.node.stores.relay import RelayedStore, serve_client
 
 
 class ClusterStatus(Struct, frozen=True):
@@ -114,14 +114,16 @@ def build_status(view: ClusterView) -> ClusterStatus:
 
 def read_health(store: Store) -> EtcdHealth | None:
     """Return None for other stores than etcd. A member that is down costs the store's timeout."""
-    return store.read_health() if isinstance(store, EtcdStore | RelayedStore) else None
+    if isinstance(store, RelayedStore):
+        return store.fetch_health()
+    return read_member_health(store.gateway) if isinstance(store, EtcdStore) else None
 
 
 def diagnose_outage(directory: Path) -> list[Condition]:
     """Return what is wrong with etcd's members, for a store that does not answer; nothing for other stores."""
     with suppress(StoreError), closing(open_as_operator(directory)) as store:
         if isinstance(store, EtcdStore):
-            return list(find_etcd_conditions(store.probe_endpoints(), is_pair=load_config(directory).is_pair))
+            return list(find_etcd_conditions(probe_endpoints(store.gateway), is_pair=load_config(directory).is_pair))
     return []
 
 
@@ -291,7 +293,9 @@ class ClusterMonitor:
     def etcd_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""
         with self._connect() as (store, _):
-            return store.read_space() if isinstance(store, EtcdStore | RelayedStore) else None
+            if isinstance(store, RelayedStore):
+                return store.fetch_space()
+            return read_space(store.gateway) if isinstance(store, EtcdStore) else None
 
     def etcd_health(self) -> EtcdHealth | None:
         """Return which of etcd's members work, and when the certificates expire; None for other stores."""

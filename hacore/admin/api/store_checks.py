@@ -21,6 +21,15 @@ from hacore.admin.explain.conditions import (
 )
 from hacore.admin.explain.findings import Finding, fail, ok, warn
 from hacore.admin.explain.findings import FindingCode as Code
+from hacore.admin.machine.etcd_health import (
+    EtcdMemberSpace,
+    find_version_risk,
+    probe_endpoints,
+    read_expiry_s,
+    read_member_health,
+    read_space,
+    read_version,
+)
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import Snapshot, Unavailable
@@ -30,9 +39,7 @@ from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_settings, timi
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError
-from hacore.node.stores.etcd import EtcdStore, find_version_risk
-from hacore.node.stores.etcd_admin import EtcdMemberSpace
-from hacore.node.stores.etcd_connection import read_expiry_s
+from hacore.node.stores.etcd import EtcdStore
 from hacore.proxmox.backend import MAKE_TIMEOUT_S, NETWORK_OUTAGE_S, CorosyncError, PmxcfsBackend, read_timeouts
 from hacore.proxmox.pmxcfs import PmxcfsStore
 
@@ -87,9 +94,9 @@ def check_endpoints(directory: Path, nodes: Collection[str] = ()) -> Iterator[Fi
         return
     with connect_store(directory) as store:
         assert isinstance(store, EtcdStore)
-        health = store.read_health()
+        health = read_member_health(store.gateway)
         if not health.members:
-            health = store.probe_endpoints()
+            health = probe_endpoints(store.gateway)
     yield from report_etcd_conditions(find_etcd_conditions(health, is_pair=engine.pair, nodes=nodes))
     reported = {member.url for member in health.members if member.problem}
     fix = "see `systemctl status etcd` there; if that machine has no member, let it join, or correct hacore.toml"
@@ -99,7 +106,7 @@ def check_endpoints(directory: Path, nodes: Collection[str] = ()) -> Iterator[Fi
         with closing(replace(engine, endpoints=(url,)).open(directory, OPERATOR_TIMEOUT_S)) as store:
             if isinstance(answer := store.read(("members",)), Unavailable):
                 yield warn(Code.ETCD_MEMBER_DOWN, answer.reason, fix)
-            elif isinstance(store, EtcdStore) and (risk := find_version_risk(store.version())):
+            elif isinstance(store, EtcdStore) and (risk := find_version_risk(read_version(store.gateway))):
                 yield fail(
                     Code.ETCD_UNSAFE_VERSION, f"{url}: {risk}", "upgrade this member: docs/etcd.md has the versions"
                 )
@@ -122,7 +129,7 @@ def check_etcd_space(directory: Path) -> Iterator[Finding]:
         with connect_store(directory) as store:
             if not isinstance(store, EtcdStore):
                 return
-            space = store.read_space()
+            space = read_space(store.gateway)
     except StoreError:  # reported by the check of the store
         return
     if space.has_alarm:

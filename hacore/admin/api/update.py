@@ -16,8 +16,9 @@ import os
 import shlex
 import signal
 import subprocess
+import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -29,9 +30,10 @@ from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_diffe
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
+from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
-from hacore.linux.own_process import command_of_process, own_command
+from hacore.linux.own_process import own_command
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
 from hacore.node.config.machine import ConfigError, load_config, open_store, state_path
 from hacore.node.history.history_store import commit_change
@@ -288,3 +290,12 @@ def _run_command(command: Sequence[str]) -> int:
     except PermissionError:
         return 126
     return 128 - code if code < 0 else code
+
+
+def command_of_process(pid: int, directory: Path, *words: str) -> tuple[list[str], Mapping[bytes, bytes]]:
+    """Return the command that runs the hacore of another process, which may be another installation than this one, and
+    the environment variables for it."""
+    python, *_ = (procfs.read_file(f"/proc/{pid}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
+    variables = (procfs.read_file(f"/proc/{pid}/environ") or b"").split(b"\0")
+    environment = {name: value for name, equals, value in (entry.partition(b"=") for entry in variables) if equals}
+    return [os.fsdecode(python), *own_command(directory, *words)[1:]], environment

@@ -11,6 +11,13 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.machine.watchdog_tools import (
+    create_log,
+    driver_modules,
+    holder_pids,
+    log_reset_test,
+    read_boot_status,
+)
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.linux import procfs
 from hacore.node.config.directory import read_settings, timing_of
@@ -18,15 +25,15 @@ from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.supervisor import is_daemon
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
-from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, distrust_reason, unusable_reason
-from hacore.node.watchdogs.watchdog_info import (
-    SOFTDOG_WARNING,
-    WatchdogInfo,
-    create_log,
-    describe,
-    holder_pids,
-    log_reset_test,
+from hacore.node.watchdogs.watchdog_device import (
+    GETPRETIMEOUT,
+    GETTIMELEFT,
+    LinuxWatchdog,
+    choose_default,
+    distrust_reason,
+    unusable_reason,
 )
+from hacore.node.watchdogs.watchdog_info import SOFTDOG_WARNING, WatchdogInfo, describe
 
 RESET_TEST_COMMAND = "hacore watchdog test --reset"
 NEVER_TESTED = "never seen to reset this machine"
@@ -100,7 +107,7 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
     return WatchdogStatus(
         devices=found,
         held_by={path: [_describe_process(pid) for pid in pids] for path, pids in held.items()},
-        modules=watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT),
+        modules=driver_modules(watchdog_info.SYSTEM_ROOT),
         configured=configured or None,
         uses=str(chosen.path) if chosen else None,
         tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
@@ -126,7 +133,7 @@ def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | Non
         return ""
     if watchdog is None or not watchdog.path.exists():
         missing = f"{watchdog.path}: there is no such device" if watchdog else "there is no watchdog"
-        return f"{missing}: modprobe {' or '.join(watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT))}"
+        return f"{missing}: modprobe {' or '.join(driver_modules(watchdog_info.SYSTEM_ROOT))}"
     foreign = [pid for pid in held[watchdog.path] if not is_daemon(pid, "watchdog")]
     if foreign:
         own = "; set RuntimeWatchdogSec=0 in /etc/systemd/system.conf" if foreign[0] == 1 else ""
@@ -169,18 +176,19 @@ def run_feed_test(device: Path, timeout_s: float) -> FeedTest:
     An exception closes the watchdog, too. If a signal kills this process meanwhile, the machine is reset.
     """
     with closing(LinuxWatchdog.open(device, timeout_s)) as watchdog:
-        answers = watchdog.timeout_s, watchdog.pretimeout_s(), watchdog.boot_status(), list(_feed_repeatedly(watchdog))
+        about = watchdog.timeout_s, watchdog.query(GETPRETIMEOUT), read_boot_status(watchdog)
+        left_s = list(_feed_repeatedly(watchdog))
     active = describe(device).active
-    return FeedTest(str(device), watchdog.identity, timeout_s, *answers, None if active is None else not active)
+    return FeedTest(str(device), watchdog.identity, timeout_s, *about, left_s, None if active is None else not active)
 
 
 def _feed_repeatedly(watchdog: LinuxWatchdog) -> Iterator[list[int | None]]:
     """Yield the time left that the driver reports, before and after each feeding."""
     for _ in range(TEST_FEEDS):
         time.sleep(min(FEED_INTERVAL_S, watchdog.timeout_s / 2))
-        before = watchdog.time_left_s()
+        before = watchdog.query(GETTIMELEFT)
         watchdog.feed()
-        yield [before, watchdog.time_left_s()]
+        yield [before, watchdog.query(GETTIMELEFT)]
 
 
 def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], None]) -> NoReturn:

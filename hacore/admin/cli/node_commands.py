@@ -68,8 +68,8 @@ def takeover(directory: Path) -> None:
 
     hacore-takeover.service runs this command. To take over by hand, run `hacore recover`.
     """
-    with needs_extra("tls"):
-        from hacore.node.runtime.takeover_host import run_takeover
+    from hacore.node.runtime.takeover_host import run_takeover
+
     run_takeover(directory)
 
 

@@ -36,7 +36,7 @@ from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
-    from hacore.node.config.credentials import Rotation
+    from hacore.admin.machine.credentials import Rotation
 
 JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
 
@@ -77,8 +77,8 @@ def join(
     yes: bool,
     as_json: bool,
 ) -> None:
+    from hacore.admin.machine.template import find_host_name
     from hacore.node.config.machine import load_config
-    from hacore.node.config.template import find_host_name
 
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import fetch_invitation, invite_itself, parse_invitation
@@ -366,7 +366,7 @@ def init(
     rotate: Rotation | None,
     only_print: bool,
 ) -> None:
-    from hacore.node.config.template import format_config, write_config
+    from hacore.admin.machine.template import format_config, write_config
 
     if tls:
         _make_credentials(directory, nodes, rotate)
@@ -388,7 +388,7 @@ def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Ro
         raise click.UsageError("--tls requires either --node NAME=ADDRESS for each node, or --rotate")
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import list_machines
-        from hacore.node.config.credentials import create_credentials, is_authority_shared, rotate_credentials
+        from hacore.admin.machine.credentials import create_credentials, is_authority_shared, rotate_credentials
     if rotation and is_authority_shared(directory):
         try:
             nodes = list_machines(directory)

@@ -1,1 +1,1 @@
-"""A machine's configuration: its directory, hacore.toml, and certificates."""
+"""A machine's configuration: its directory, and hacore.toml."""

@@ -92,8 +92,7 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return Path(self.device)
         if watchdog := choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)):
             return watchdog.path
-        module = watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT)[0]
-        advice = f"this machine has no watchdog device; run modprobe {module}"
+        advice = "this machine has no watchdog device; `hacore watchdog status` lists the modules to load"
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
 
 

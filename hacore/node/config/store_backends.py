@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -15,9 +15,6 @@ from hacore.core.protocol.durations import PRESETS, CallTimeout
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins
-
-if TYPE_CHECKING:
-    from hacore.node.stores.etcd_admin import EtcdUser
 
 SYSFS = Path("/sys")
 
@@ -120,7 +117,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         from hacore.node.stores.etcd import EtcdStore
         from hacore.node.stores.etcd_connection import TlsFiles
 
-        login = (self.user, _read_password(directory / self.password_file)) if self.user else None
+        login = (self.user, read_password(directory / self.password_file)) if self.user else None
         ca, cert, key = (directory / name if name else None for name in (self.ca, self.cert, self.key))
         tls = TlsFiles(ca, cert, key) if ca else None
         if self.user and self.user == self.metrics_user:
@@ -132,18 +129,6 @@ class EtcdBackend(StoreBackend, frozen=True):
         except ValueError as problem:
             raise StoreError(str(problem)) from None
 
-    def list_users(self, directory: Path) -> dict[str, EtcdUser]:
-        """Return both users, each with the permissions that it needs. Raises StoreError."""
-        from hacore.node.stores.encoding import leave_out_key, prefix_range
-        from hacore.node.stores.etcd_admin import EtcdUser
-
-        keys = prefix_range(self.prefix)
-        readable = leave_out_key(keys, (self.prefix + SECRET_KEY).encode())
-        return {
-            self.user: EtcdUser(_read_password(directory / self.password_file), "READWRITE", [keys]),
-            self.metrics_user: EtcdUser(_read_password(directory / self.metrics_password_file), "READ", readable),
-        }
-
     def for_metrics(self) -> EtcdBackend:
         """Return this backend with the user for metrics, if there is one."""
         if not self.metrics_user:
@@ -151,7 +136,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         return replace(self, user=self.metrics_user, password_file=self.metrics_password_file)
 
 
-def _read_password(path: Path) -> str:
+def read_password(path: Path) -> str:
     try:
         return path.read_text().rstrip("\n")
     except (OSError, UnicodeDecodeError) as problem:

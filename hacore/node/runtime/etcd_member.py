@@ -9,9 +9,8 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-import socket
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -23,27 +22,23 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.systemd_units import (
     control_unit,
-    has_unit,
-    is_active,
-    run_program,
     start_unit,
     stop_unit,
 )
-from hacore.node.config.credentials import ETCD_DIRECTORY, ETCD_MEMBER_NAME, read_root_password
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import Store
-from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import EtcdAdmin, EtcdMember, read_known_members
 from hacore.node.stores.etcd_connection import TlsFiles
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
+ETCD_DIRECTORY = Path("/etc/etcd")
+ETCD_MEMBER_NAME = "hacore-etcd-member"
+"""A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
+etcd asks for no password."""
 SETTINGS_FILE = Path("/etc/default/etcd")
 DATA_DIRECTORY = Path("/var/lib/etcd/hacore")
-PACKAGE_DATA_DIRECTORY = Path("/var/lib/etcd/default")
-"""The data of the etcd that the package starts at its installation, on the loopback interface."""
-USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/deploy.md'
 
 HEADING = "# The etcd member of a hacore cluster. hacore does not change this file once the member has started.\n"
 SETTINGS = """\
@@ -115,35 +110,12 @@ def format_url(address: str, port: int) -> str:
 
 def is_etcd_configured() -> bool:
     """Whether hacore has written etcd's settings."""
-    return _read_settings().startswith(HEADING)
+    return read_settings_file().startswith(HEADING)
 
 
 def has_etcd_data() -> bool:
     """Whether the etcd member has started before. etcd creates its log last, and atomically."""
     return (DATA_DIRECTORY / "member" / "wal").exists()
-
-
-def has_etcd_authority_of(directory: Path) -> bool:
-    """Whether the etcd member trusts the same authorities as the client in ``directory``."""
-    path = ETCD_DIRECTORY / "ca.pem"
-    return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
-
-
-def check_etcd_unused() -> None:
-    """Raise RefusedError unless etcd is installed, and has neither settings nor keys."""
-    if not has_unit("etcd"):
-        raise RefusedError("etcd is not installed; run `apt-get install etcd-server etcd-client`")
-    if is_etcd_configured():
-        raise RefusedError(
-            f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
-            "run `apt-get purge etcd-server`, and install that package again"
-        )
-    if any(line.strip() and not line.lstrip().startswith("#") for line in _read_settings().splitlines()):
-        raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")
-    if DATA_DIRECTORY.exists():
-        raise RefusedError(f"{DATA_DIRECTORY} has the data of an earlier cluster; move it away if you do not need it")
-    if (is_active("etcd") or PACKAGE_DATA_DIRECTORY.exists()) and not _has_never_written():
-        raise RefusedError(f"the etcd on this machine is in use, and was not changed; {USE_EXISTING_ADVICE}")
 
 
 def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> None:
@@ -167,14 +139,14 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     install_unit_settings()
     start_unit("etcd", restart=is_new)
     if not has_etcd_joined():  # otherwise the first etcd member would create an empty cluster if it ever lost its data
-        replace_file(SETTINGS_FILE, _read_settings().replace("_STATE=new", "_STATE=existing").encode(), 0o644)
+        replace_file(SETTINGS_FILE, read_settings_file().replace("_STATE=new", "_STATE=existing").encode(), 0o644)
 
 
 def _keep_changed_settings(settings: str) -> str:
     """Return the new file. A member that joins again gets only new URLs, and so keeps an operator's changes."""
     if not is_etcd_configured():
         return HEADING + settings
-    kept = [line for line in _read_settings().splitlines() if not line.startswith(IDENTITY_PREFIXES)]
+    kept = [line for line in read_settings_file().splitlines() if not line.startswith(IDENTITY_PREFIXES)]
     return "\n".join([*kept, *(line for line in settings.splitlines() if line.startswith(IDENTITY_PREFIXES)), ""])
 
 
@@ -187,23 +159,11 @@ def install_unit_settings() -> None:
 
 def has_etcd_joined() -> bool:
     """Whether the settings are those of an etcd member of an existing cluster."""
-    return "_STATE=existing" in _read_settings()
+    return "_STATE=existing" in read_settings_file()
 
 
-def _read_settings() -> str:
+def read_settings_file() -> str:
     return SETTINGS_FILE.read_text() if SETTINGS_FILE.exists() else ""
-
-
-def _has_never_written() -> bool:
-    """Whether the package's etcd answers without a password, and still has its first revision."""
-    with ExitStack() as stack, suppress(StoreError):
-        if not is_active("etcd"):
-            stack.callback(run_program, "systemctl", "stop", "etcd")
-            run_program("systemctl", "start", "etcd")
-        store = stack.enter_context(closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)))
-        answer = store.read(("",))
-        return isinstance(answer, Snapshot) and answer.revision == 1
-    return False
 
 
 # ------------------------------------------------------------------------------------------------ asking members
@@ -223,7 +183,7 @@ def find_host(url: str) -> str:
 
 def read_setting(name: str) -> str:
     """Return one of the member's settings; "" if hacore has set up no member."""
-    lines = _read_settings().splitlines() if is_etcd_configured() else []
+    lines = read_settings_file().splitlines() if is_etcd_configured() else []
     return dict(line.partition("=")[::2] for line in lines).get(name, "")
 
 
@@ -231,8 +191,13 @@ def read_own_address() -> str:
     return find_host(read_setting("ETCD_INITIAL_ADVERTISE_PEER_URLS"))
 
 
+def read_root_password(directory: Path) -> str:
+    """Return the password of etcd's user root, which is kept with the authority. Raises OSError."""
+    return (directory / "authority" / "root-password").read_text().rstrip("\n")
+
+
 def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "") -> EtcdAdmin:
-    """Return the administration of etcd, with the files that :mod:`hacore.node.config.credentials` installs."""
+    """Return the administration of etcd, with the files that :mod:`hacore.admin.machine.credentials` installs."""
     tls = TlsFiles(*(directory / name for name in ("ca.pem", "client.pem", "client.key")))
     return EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
 
@@ -257,13 +222,6 @@ def ask_for_members(address: str) -> list[EtcdMember]:
 
 def is_only_voter(address: str) -> bool:
     return [find_host(member.peer_url) for member in ask_for_members(address) if not member.is_learner] == [address]
-
-
-def is_listening(address: str) -> bool:
-    """Whether a member of any cluster accepts connections at this address."""
-    with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
-        return True
-    return False
 
 
 def find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:

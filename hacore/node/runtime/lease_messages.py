@@ -268,13 +268,6 @@ class PeerReport(NamedTuple):
     """The nodes whose leases it is extending."""
 
 
-def request_round(directory: PeerDirectory, config: Config, node: str) -> None:
-    """Ask the CRM of a node to begin its next round now. The request may be lost or ignored. Raises OSError."""
-    with closing(PeerSocket(lambda: directory.keys, is_local=config.is_local)) as socket:
-        for endpoint in directory.find_endpoints(node, config.node):
-            socket.send(PeerMessage("ping", "", node, "", 0, wants_round=True), endpoint)
-
-
 def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerReport]:
     """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
     reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}

@@ -24,168 +24,23 @@
 
 from __future__ import annotations
 
-import json
 import os
-import threading
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from itertools import pairwise
 from typing import Any
 
-from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
-from hacore.node.stores import StoreError
 from hacore.node.stores.encoding import DocumentDecoder, encode_key, encode_value, leave_out_key, prefix_range
-from hacore.node.stores.etcd_admin import SpaceReport, probe_endpoints, read_health, read_space
-from hacore.node.stores.etcd_connection import EtcdConnection, NoAnswerError, TlsFiles, as_no_answer
+from hacore.node.stores.etcd_connection import NoAnswerError, TlsFiles
 from hacore.node.stores.etcd_gateway import TRANSACTION_PATH, Gateway
-
-SILENCE_LIMIT_S = 60.0
-"""A connection without messages for this long is replaced, because it may have broken unnoticed."""
-BUSY_KEYS = (b"heartbeat/", b"lock0")
-"""The range of the heartbeats and locks. Every node writes there all the time, and daemons do not wake up for that."""
-
-
-class EtcdWatch:
-    """Tracks the changes of keys that begin with ``prefix``, with a thread on ``/v3/watch`` per requested range.
-
-    The watch only wakes daemons early. No decision depends on it, so it may be late, and treats any gap as a change. An
-    etcd member that is partitioned or stopped sends nothing, like one that has no changes. So the watch follows the
-    etcd member that answers the calls, and continues there from the last revision received: nothing is missed.
-    """
-
-    def __init__(self, gateway: Gateway, prefix: bytes, on_change: Callable[[], None]) -> None:
-        self._gateway, self._prefix = gateway, prefix
-        low, high = prefix_range("", prefix)
-        bounds = (low, *(prefix + key for key in BUSY_KEYS), high)
-        self._ranges = [_RangeWatch(gateway, prefix, keys, on_change) for keys in pairwise(bounds)]
-        self._hidden = _RangeWatch(gateway, prefix, (high, high[:-1] + b"\xff"), on_change)
-
-    def has_changed(self, since: int, prefixes: tuple[bytes, ...]) -> bool:
-        """Whether a key below ``prefixes`` has, or may have, changed after revision ``since``."""
-        keys = tuple(self._prefix + prefix for prefix in prefixes)
-        named = tuple(key for key in keys if key != self._prefix)
-        asked = [*((watch, keys) for watch in self._ranges), (self._hidden, named)]
-        answers = [watch.has_changed(since, own) for watch, own in asked if watch.overlaps(own)]  # each one starts
-        return any(answers)
-
-    def follow_call(self, *, is_answered: bool) -> None:
-        """Reconnect unless the etcd member of the watch has just answered a call."""
-        endpoint = self._gateway.rank_endpoints()[0] if is_answered else None
-        for watch in (*self._ranges, self._hidden):
-            if (connection := watch.connection) and connection.endpoint is not endpoint:
-                watch.connection = None
-                connection.abort()
-
-    def close(self) -> None:
-        """Stop listening."""
-        for watch in (*self._ranges, self._hidden):
-            watch.closed.set()
-        self.follow_call(is_answered=False)
-
-
-class _RangeWatch:
-    """Tracks the changes of a range of keys, without its end; starts at the first call of :meth:`has_changed`."""
-
-    def __init__(
-        self, gateway: Gateway, prefix: bytes, keys: tuple[bytes, bytes], on_change: Callable[[], None]
-    ) -> None:
-        self._gateway, self._prefix, self._on_change = gateway, prefix, on_change
-        self._low, self._high = keys
-        self._revisions: dict[bytes, int] = {}
-        """The revision of each key's last known change."""
-        self._last_revision = 0
-        """All changes up to this revision were received. 0: the revision to start from is unknown."""
-        self._first_revision = 0
-        """All changes since this revision were received. 0: none were."""
-        self._read_revision = 0
-        """The caller knows the changes up to this revision."""
-        self._thread: threading.Thread | None = None
-        self._starting = threading.Lock()
-        self.connection: EtcdConnection | None = None
-        self.closed = threading.Event()
-
-    def overlaps(self, prefixes: tuple[bytes, ...]) -> bool:
-        return any(self._low <= prefix < self._high or self._low.startswith(prefix) for prefix in prefixes)
-
-    def has_changed(self, since: int, prefixes: tuple[bytes, ...]) -> bool:
-        with self._starting:
-            self._read_revision = since
-            if self._thread is None and not self.closed.is_set():
-                self._last_revision = since
-                self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
-                self._thread.start()
-        if since < self._first_revision:
-            return True
-        revisions = dict(self._revisions)  # copied in one step, because the thread goes on changing it
-        return any(revision > since and key.startswith(prefixes) for key, revision in revisions.items())
-
-    def _run(self) -> None:
-        while not self.closed.is_set():
-            with suppress(NoAnswerError, StoreError):  # the next read or transaction reports the error
-                self._listen()
-            self.closed.wait(self._gateway.timeout_s)
-            if 0 < self._last_revision < self._read_revision:  # spares etcd a search through old revisions
-                self._first_revision = self._last_revision = self._read_revision
-
-    def _listen(self) -> None:
-        """Receive changes from one etcd member until the connection ends."""
-        if not self._last_revision:
-            self._last_revision = self._current_revision()
-            self._first_revision = 0
-        request = {
-            "key": b64encode(self._low).decode(),
-            "range_end": b64encode(self._high).decode(),
-            "start_revision": str(self._last_revision + 1),
-        }
-        endpoint = self._gateway.rank_endpoints()[0]
-        with self._gateway.stream(endpoint, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
-            self.connection,
-            answers,
-        ):
-            for answer in answers:
-                if self.closed.is_set() or not self._apply(answer["result"]):
-                    return
-                self._on_change()
-
-    def _current_revision(self) -> int:
-        """Return the cluster's revision, by an ordinary call, which also logs in."""
-        empty_range = {"request_range": {"key": b64encode(self._prefix).decode(), "count_only": True}}
-        answer = self._gateway.call(TRANSACTION_PATH, {"success": [empty_range]}, idempotent=True)
-        return int(answer["header"]["revision"])
-
-    def _apply(self, result: dict[str, Any]) -> bool:
-        """Apply a message; False if the etcd member has ended the watch. After a compaction or a refusal, all counts as
-        changed."""
-        if result.get("canceled"):
-            self._last_revision = 0
-            return False
-        for event in result.get("events", ()):
-            key, revision = event["kv"]["key"], int(event["kv"]["mod_revision"])
-            self._revisions[b64decode(key)] = revision
-            self._last_revision = max(self._last_revision, revision)
-        self._first_revision = self._first_revision or self._last_revision
-        return True
-
+from hacore.node.stores.etcd_watch import EtcdWatch
 
 _NOTHING = Snapshot({}, 0)
 
 MAX_BASIS_AGE_S = 5.0
 """Longer than the time between the rounds of a daemon, and shorter than a restore."""
-FIRST_CONSISTENT = {(3, 4): 22, (3, 5): 6}
-"""The first release of each series in which etcd members do not come to disagree after crashes or when others
-join. Source: https://github.com/kubernetes/website/pull/40816, by a maintainer of etcd."""
-
-
-def find_version_risk(version: str) -> str:
-    """Return why transactions may not be linearizable with this version of etcd; "" if no reason is known."""
-    major, minor, release = (int(part.split("-")[0]) for part in version.split(".")[:3])
-    if release >= FIRST_CONSISTENT.get((major, minor), 0):
-        return ""
-    return f"members of etcd {version} can disagree about the data, so that services run twice"
 
 
 class EtcdStore:
@@ -215,9 +70,9 @@ class EtcdStore:
         self._forbidden_key = self._prefix + forbidden_key.encode() if forbidden_key else b""
         self._needs_barriers = needs_barriers
         probe = {"success": [self._empty_range()]}
-        self._gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
-        self._decoder, self._tls = DocumentDecoder(), tls
-        self._watch = EtcdWatch(self._gateway, self._prefix, on_change)
+        self.gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
+        self._decoder = DocumentDecoder()
+        self._watch = EtcdWatch(self.gateway, self._prefix, on_change)
         self._backoff_until_s = 0.0
         """Until when ``has_changed`` returns False, because the last call had no answer."""
         self._pid = os.getpid()
@@ -284,32 +139,10 @@ class EtcdStore:
             return False
         return self._watch.has_changed(since, tuple(prefix.encode() for prefix in prefixes))
 
-    def version(self) -> str:
-        """Return the version of the first etcd member. Raises NoAnswerError or StoreError.
-
-        The etcd member's status has the version, too, but some releases of 3.5 and 3.6 show the status to root only:
-        https://github.com/etcd-io/etcd/issues/21663.
-        """
-        endpoint = self._gateway.endpoints[0]
-        with as_no_answer(endpoint, sent=True):
-            return str(json.loads(self._gateway.fetch(endpoint, "/version"))["etcdserver"])
-
-    def read_space(self) -> SpaceReport:
-        """Return how much space the etcd members use; works without a quorum, too."""
-        return read_space(self._gateway)
-
-    def read_health(self) -> EtcdHealth:
-        """Return which etcd members work, and when the certificates expire."""
-        return read_health(self._gateway, self._tls)
-
-    def probe_endpoints(self) -> EtcdHealth:
-        """Return the same for the endpoints; works without a quorum, too."""
-        return probe_endpoints(self._gateway, self._tls)
-
     def close(self) -> None:
         """See :meth:`hacore.node.stores.Store.close`."""
         self._watch.close()
-        self._gateway.close()
+        self.gateway.close()
 
     def _call(self, request: dict[str, Any], *, idempotent: bool) -> dict[str, Any] | Unavailable:
         if os.getpid() != self._pid:
@@ -318,11 +151,11 @@ class EtcdStore:
             return self._data_loss
         confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
         try:
-            answer = self._gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
+            answer = self.gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
             if self._needs_barriers:
                 self._write_barrier(answer["header"]["raft_term"])
         except NoAnswerError as problem:
-            self._backoff_until_s = now_s() + self._gateway.timeout_s
+            self._backoff_until_s = now_s() + self.gateway.timeout_s
             self._bases.clear()
             self._watch.follow_call(is_answered=False)
             return Unavailable(str(problem))
@@ -340,7 +173,7 @@ class EtcdStore:
     def _write_barrier(self, term: str) -> None:
         """Add an entry to etcd's log. Raises NoAnswerError, also if the leader has changed since ``term``."""
         delete_nothing = {"success": [_write_request("", self._prefix, None)]}
-        if self._gateway.call(TRANSACTION_PATH, delete_nothing, idempotent=True)["header"]["raft_term"] != term:
+        if self.gateway.call(TRANSACTION_PATH, delete_nothing, idempotent=True)["header"]["raft_term"] != term:
             raise NoAnswerError("etcd has elected a leader during the call", sent=True)
 
     def _decode(self, found: dict[str, Any]) -> tuple[str, Document]:

@@ -25,9 +25,6 @@ from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import StoreError
 
-NO_CHECK_TIME = 0x200000
-"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
-
 
 class TlsFiles:
     """Trusts only the authorities in ``ca``, and presents ``cert`` if requested. Raises StoreError.
@@ -38,8 +35,8 @@ class TlsFiles:
     """
 
     def __init__(self, ca: Path, cert: Path | None = None, key: Path | None = None) -> None:
-        self._paths = ca, cert, key
-        self._context = _make_context(ca, cert, key)
+        self.paths = ca, cert, key
+        self._context = make_tls_context(ca, cert, key)
         self._reading = BackgroundTask(self._read_again)
 
     def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
@@ -47,22 +44,11 @@ class TlsFiles:
         self._reading.start()
         return self._context.wrap_socket(sock, server_hostname=host)
 
-    def read_expiry_s(self) -> dict[str, float]:
-        """Return the result of :func:`read_expiry_s` by the certificate's path, if there is one. Raises StoreError."""
-        ca, cert, key = self._paths
-        return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if cert and key else {}
-
-    def make_undated_context(self) -> ssl.SSLContext:
-        """Return a context that checks all but the dates of certificates. Send no secret with it. Raises StoreError."""
-        context = _make_context(*self._paths)
-        context.verify_flags |= NO_CHECK_TIME
-        return context
-
     def _read_again(self) -> None:
-        self._context = _make_context(*self._paths)
+        self._context = make_tls_context(*self.paths)
 
 
-def _make_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:
+def make_tls_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:
     for path in filter(None, (ca, cert, key)):
         try:
             path.read_bytes()
@@ -75,29 +61,6 @@ def _make_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLConte
     except ssl.SSLError as problem:
         raise StoreError(f"{ca}, {cert} and {key} are not matching certificates and key: {problem}") from None
     return context
-
-
-def read_expiry_s(ca: Path, cert: Path, key: Path) -> float:
-    """Return when a certificate expires, in seconds since 1970. Raises StoreError if it is not valid now, or ``ca`` did
-    not sign it.
-
-    Python can decode a certificate only for a connection, so one is made in memory, on which a client presents it.
-    """
-    client, server = _make_context(ca, cert, key), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
-    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
-    server.verify_mode = ssl.CERT_REQUIRED
-    server.load_cert_chain(cert, key)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
-    try:
-        for end in ends * 2:
-            with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
-    except ssl.SSLCertVerificationError as problem:
-        raise StoreError(f"{cert}: {problem.verify_message}") from None
-    certificate = ends[1].getpeercert()
-    assert certificate
-    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
 
 
 Message: TypeAlias = Mapping[str, Any]
@@ -220,11 +183,6 @@ class EtcdConnection:
         self._sock.until_s, self.reusable = until_s, False
         self._http.request("GET", path)
         return self._http.getresponse()
-
-    def certificate_expiry_s(self) -> float | None:
-        """Return when the etcd member's certificate expires, in seconds since 1970; None without TLS."""
-        certificate = self._sock.sock.getpeercert() if isinstance(self._sock.sock, ssl.SSLSocket) else None
-        return ssl.cert_time_to_seconds(str(certificate["notAfter"])) if certificate else None
 
     def extend_deadline(self, until_s: float) -> None:
         """Set a later deadline for the response that is being read."""

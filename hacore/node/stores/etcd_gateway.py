@@ -81,7 +81,7 @@ class Gateway:
         """Raises ValueError for an invalid endpoint."""
         self.endpoints = [EtcdEndpoint(url) for url in urls]
         self.timeout_s = timeout_s
-        self._tls, self._login, self._adaptive = tls, login, adaptive
+        self.tls, self._login, self._adaptive = tls, login, adaptive
         self._token = ""
         self._pools = {endpoint: ConnectionPool(endpoint, tls) for endpoint in self.endpoints}
         self._logins = {endpoint: BackgroundTask(partial(self._log_in, endpoint)) for endpoint in self.endpoints}
@@ -134,7 +134,7 @@ class Gateway:
     def fetch(self, endpoint: EtcdEndpoint, path: str) -> str:
         """Return a page of one endpoint that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
-        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self.tls, until_s)) as connection:
             response = connection.get(path, until_s)
             if response.status != http.client.OK:
                 raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
@@ -149,7 +149,7 @@ class Gateway:
         Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
         """
         until_s = now_s() + PROBE_TIMEOUT_S
-        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self._tls, until_s)) as connection:
+        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self.tls, until_s)) as connection:
             response = connection.ask(path, message, self._token, until_s)
             if response.status != http.client.OK:
                 raise _refusal_error(endpoint, response.status, response.read())

@@ -35,7 +35,6 @@ from hacore.node.watchdogs.watchdog_info import (
     WatchdogInfo,
     describe,
     driver_of,
-    find_watchdogs,
 )
 
 _READ, _WRITE = 2, 1
@@ -60,14 +59,6 @@ GETTIMELEFT = _ioctl_number(_READ, 10, 4)
 
 ALARMONLY = 0x0400
 REQUIRED_OPTIONS = {0x0080: "to set its timeout", 0x0100: "magic close", 0x8000: "to be fed by ioctl"}
-BOOT_STATUS = {
-    0x0001: "overheated",
-    0x0002: "fan failed",
-    0x0010: "power was low",
-    0x0020: "the watchdog reset the machine",
-    0x0040: "power was high",
-}
-"""The meaning of GETBOOTSTATUS, which describes the last reset."""
 
 SETTING_HINT = "stop the cluster and set another timeout, or a shorter pause_s: hacore settings set timing.hardware_s=N"
 
@@ -204,19 +195,6 @@ class LinuxWatchdog:
                 )
             self._lock.release()
 
-    def time_left_s(self) -> int | None:
-        """Return the seconds until it resets the machine; None if its driver does not report them."""
-        return self._read_optional(GETTIMELEFT)
-
-    def pretimeout_s(self) -> int | None:
-        """Return how many seconds before the reset it warns the kernel (0: never); None if it does not support that."""
-        return self._read_optional(GETPRETIMEOUT)
-
-    def boot_status(self) -> list[str]:
-        """Return the causes of the machine's last reset that the watchdog reports."""
-        bits = self._read_optional(GETBOOTSTATUS) or 0
-        return [meaning for bit, meaning in BOOT_STATUS.items() if bits & bit]
-
     def _check_identity(self, info: WatchdogInfo) -> None:
         if self.identity != info.identity:
             raise self._error(
@@ -239,7 +217,8 @@ class LinuxWatchdog:
     def _error(self, code: int, what: str) -> OSError:
         return OSError(code, what, str(self._path))
 
-    def _read_optional(self, request: int) -> int | None:
+    def query(self, request: int) -> int | None:
+        """Return the answer to an ioctl such as GETTIMELEFT; None if the driver does not support it."""
         with suppress(OSError):
             return self._ioctl(request)
         return None
@@ -343,15 +322,6 @@ def choose_default(watchdogs: list[WatchdogInfo]) -> WatchdogInfo | None:
 
 HARDWARE_MARK = "expects-hardware-watchdog"
 """The file in a node's state directory that distinguishes a fallback to softdog from a machine that was set up so."""
-
-
-def is_hardware_missing(root: Path) -> bool:
-    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened."""
-    trusted = [*filter(is_trusted, find_watchdogs(root))]
-    softdog = next((watchdog for watchdog in trusted if watchdog.is_softdog), None)
-    if softdog is None:
-        return False
-    return len(trusted) == 1 or (bool(softdog.active) and choose_default(trusted) != softdog)
 
 
 def open_trusted(path: Path, timeout_s: float) -> LinuxWatchdog:

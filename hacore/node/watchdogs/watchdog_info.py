@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date
 from enum import StrEnum
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from hacore.linux import procfs
-from hacore.linux.clock import boot_id, now_s
+from hacore.linux.clock import boot_id
 
 
 class IdentitySource(StrEnum):
@@ -155,84 +151,10 @@ def read_reset_tests(root: Path) -> dict[str, ResetTest]:
     return results
 
 
-class ResetTestLog:
-    """The log during `hacore watchdog test --reset`, which began with the last feeding.
-
-    Only a reset proves a watchdog, and a reset ends the program that waits for it. So the program appends how long it
-    has waited, several times per second, each time durably. If the log ends with such a line of an earlier boot, the
-    machine was reset then. The log has one test after the other:
-
-        {"identity": "i6300ESB timer", "boot_id": "...", "date": "2026-12-18", "timeout_s": 10, "driver_timeout_s": 10}
-        {"waited_s": 0.2}
-        {"waited_s": 0.4}
-
-    An ``end`` follows only if the machine was not reset. A line that the reset has cut off is skipped.
-    """
-
-    def __init__(self, file: int) -> None:
-        self._file, self._fed_s = file, now_s()
-        self.waited_s = 0.0
-
-    def write_waited(self) -> None:
-        """Record that the machine still runs."""
-        self.waited_s = now_s() - self._fed_s
-        _append(self._file, waited_s=round(self.waited_s, 2))
-
-
-def create_log(root: Path) -> None:
-    """Make sure that the log exists, and write everything else to disk, before a test arms the watchdog.
-
-    Raises OSError if the log cannot be written.
-    """
-    path = root / LOG_PATH
-    path.parent.mkdir(parents=True, exist_ok=True)
-    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644))
-    os.sync()
-
-
-@contextmanager
-def log_reset_test(root: Path, identity: str, timeout_s: float, driver_timeout_s: float) -> Iterator[ResetTestLog]:
-    """Log a test that begins now. If the machine outlives it, the log says whether the test was interrupted."""
-    file = os.open(root / LOG_PATH, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
-    try:
-        os.write(file, b"\n")  # the last line of an earlier test may be incomplete
-        _append(
-            file,
-            identity=identity,
-            boot_id=boot_id(),
-            date=date.today().isoformat(),
-            timeout_s=timeout_s,
-            driver_timeout_s=driver_timeout_s,
-        )
-        yield ResetTestLog(file)
-    except BaseException:
-        _append(file, end=INTERRUPTED)
-        raise
-    else:
-        _append(file, end=NOT_RESET)
-    finally:
-        os.close(file)
-
-
-def _append(file: int, **entry: Any) -> None:
-    """Append an entry durably."""
-    os.write(file, msgspec.json.encode(entry) + b"\n")
-    os.fdatasync(file)
-
-
 SYSTEM_ROOT = Path("/")
 """The root of this machine."""
 
 SOFTDOG_WARNING = "softdog is a timer in the kernel: it does not reset the machine if the kernel itself panics or hangs"
-
-DEVICE_CREATORS = {
-    "lpc_ich": "iTCO_wdt",
-    "i2c_i801": "iTCO_wdt",
-    "ipmi_si": "ipmi_watchdog",
-    "ipmi_ssif": "ipmi_watchdog",
-}
-"""Modules of other hardware that contains a watchdog, and the watchdog's own module. Nothing in sysfs names the latter
-until the former is loaded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,11 +206,11 @@ def describe(path: Path) -> WatchdogInfo:
     sysfs_dir = root / "sys" / "class" / "watchdog" / path.name
 
     def read_number(name: str) -> int | None:
-        value = _read_first_line(sysfs_dir / name)
+        value = read_first_line(sysfs_dir / name)
         return int(value) if value.isdecimal() else None
 
-    state, nowayout = _read_first_line(sysfs_dir / "state"), read_number("nowayout")
-    identity = _read_first_line(sysfs_dir / "identity") or None
+    state, nowayout = read_first_line(sysfs_dir / "state"), read_number("nowayout")
+    identity = read_first_line(sysfs_dir / "identity") or None
     if identity is None and path.name == "watchdog" and (found := _find_module_with_parameters(root)):
         identity, nowayout = found
     driver, driver_link = driver_of(identity), sysfs_dir / "device" / "driver"
@@ -318,39 +240,11 @@ def find_watchdogs(root: Path) -> list[WatchdogInfo]:
     return [describe(path) for path in dict.fromkeys(map(find_device, paths))]
 
 
-def holder_pids(path: Path) -> list[int]:
-    """Return the pids of the processes that have the watchdog open, as far as this user may see them."""
-    real_path = find_device(path)
-    names = {str(real_path)}
-    if real_path.name == "watchdog0":
-        names.add(str(real_path.with_name("watchdog")))
-    return [pid for pid in procfs.pids() if names & _open_files(pid)]
-
-
-def driver_modules(root: Path) -> list[str]:
-    """Return the kernel modules for watchdogs of this machine, best first; the last is always softdog."""
-    modules_dir = root / "lib" / "modules" / os.uname().release
-    watchdog_modules = {
-        Path(line.partition(":")[0]).name.partition(".")[0].replace("-", "_")
-        for line in _read_lines(modules_dir / "modules.dep")
-        if line.startswith("kernel/drivers/watchdog/")
-    }
-    module_of = DEVICE_CREATORS | {module: module for module in watchdog_modules}
-    device_ids = {_read_first_line(path) for path in (root / "sys" / "bus").glob("*/devices/*/modalias")}
-    aliases = [line.split() for line in _read_lines(modules_dir / "modules.alias") if line.startswith("alias ")]
-    matching = {
-        module_of[module]
-        for _, pattern, module in aliases
-        if module in module_of and any(fnmatchcase(device_id, pattern) for device_id in device_ids)
-    }
-    return [*sorted(matching), "softdog"]
-
-
 def _find_module_with_parameters(root: Path) -> tuple[str, int] | None:
     """Return the identity and nowayout of the driver behind a /dev/watchdog that sysfs does not describe, if that
     driver shows them among its module's parameters."""
     for identity, driver in DRIVERS.items():
-        nowayout = _read_first_line(root / "sys" / "module" / driver.module / "parameters" / "nowayout")
+        nowayout = read_first_line(root / "sys" / "module" / driver.module / "parameters" / "nowayout")
         if driver.shows_facts_in == IdentitySource.MODULE and nowayout:
             return identity, int(nowayout in {"Y", "1"})
     return None
@@ -360,21 +254,12 @@ def _root(path: Path) -> Path:
     return path.absolute().parent.parent
 
 
-def _open_files(pid: int) -> set[str]:
-    files = set()
-    with suppress(*procfs.GONE_ERRORS, PermissionError):
-        for entry in os.scandir(f"/proc/{pid}/fd"):
-            with suppress(OSError):
-                files.add(os.readlink(entry.path))  # noqa: PTH115 - as in proc: thousands of files
-    return files
-
-
-def _read_first_line(path: Path) -> str:
-    lines = _read_lines(path)
+def read_first_line(path: Path) -> str:
+    lines = read_lines(path)
     return lines[0].strip() if lines else ""
 
 
-def _read_lines(path: Path) -> list[str]:
+def read_lines(path: Path) -> list[str]:
     try:
         return path.read_text().splitlines()
     except OSError:

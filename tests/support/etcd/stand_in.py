@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from email.utils import formatdate
 from pathlib import Path
 
-from hacore.node.config.credentials import CertificateAuthority
+from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
 
 RISKS = 'accepted_risks = ["plain-http", "no-authentication"]'

@@ -5,7 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from hacore.node.stores import etcd
+from hacore.admin.machine import etcd_health
+from hacore.admin.machine.etcd_health import read_version
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
 from tests.unit.cli.healthy_host import HealthyHost, findings_at
@@ -34,8 +35,8 @@ def test_etcd_that_can_become_inconsistent_is_refused(
         host.write(f'node = "node1"\n{TRIAL}[store]\nengine = "etcd"\nendpoints = ["{member.url}"]\n')
         with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
             wait_for_answer(store)
-            major, minor, release = map(int, store.version().split("."))
+            major, minor, release = map(int, read_version(store.gateway).split("."))
         host.cluster.run_ok("create", "--node", "node1", "--set", "call_timeout_s=2")
         assert "can disagree" not in host.run_doctor().stdout
-        monkeypatch.setitem(etcd.FIRST_CONSISTENT, (major, minor), release + 1)
+        monkeypatch.setitem(etcd_health.FIRST_CONSISTENT, (major, minor), release + 1)
         assert f"members of etcd {major}.{minor}.{release} can disagree about the data" in host.run_doctor().stdout

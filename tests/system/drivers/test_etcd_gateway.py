@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.machine.etcd_health import read_space
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.stores import StoreError
@@ -323,7 +324,7 @@ def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any)
 def test_member_without_metrics_is_reported(start_member: Any, status: str, problem: str) -> None:
     member = start_member(lambda link: link.sendall(http_response(status, {})))
     with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        space = store.read_space()
+        space = read_space(store.gateway)
     assert space.members == {}
     assert problem in space.problems[member.url]
 

@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.machine.fence_devices import find_agents
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import descendants, is_alive, read_process
-from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, find_agents, power_off, query_status, read_metadata
+from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, query_status, read_metadata
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs

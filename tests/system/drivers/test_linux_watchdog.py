@@ -15,10 +15,11 @@ from typing import Any, Protocol
 
 import pytest
 
+from hacore.admin.machine.watchdog_tools import driver_modules, holder_pids, read_boot_status
 from hacore.linux.clock import now_s
 from hacore.node.watchdogs import HardwareWatchdog
-from hacore.node.watchdogs.watchdog_device import LinuxWatchdog
-from hacore.node.watchdogs.watchdog_info import driver_modules, find_device, find_watchdogs, holder_pids
+from hacore.node.watchdogs.watchdog_device import GETPRETIMEOUT, GETTIMELEFT, LinuxWatchdog
+from hacore.node.watchdogs.watchdog_info import find_device, find_watchdogs
 from tests.support.machine_files import sysfs_files, write_machine_files
 from tests.support.needs import needs_fuse
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
@@ -56,13 +57,13 @@ def test_opening_arms_feeding_restarts_and_closing_disarms(make_machine: Machine
     hardware: HardwareWatchdog = watchdog
     assert (watchdog.identity, watchdog.timeout_s) == ("i6300ESB timer", 3)
     assert str(machine.device) in hardware.description
-    assert watchdog.boot_status() == ["the watchdog reset the machine"]
-    assert watchdog.pretimeout_s() is None, "it has none"
+    assert read_boot_status(watchdog) == ["the watchdog reset the machine"]
+    assert watchdog.query(GETPRETIMEOUT) is None, "it has none"
     assert machine.state() == "active"
     time.sleep(1.1)
-    assert watchdog.time_left_s() == 1
+    assert watchdog.query(GETTIMELEFT) == 1
     hardware.feed()
-    assert watchdog.time_left_s() == 2
+    assert watchdog.query(GETTIMELEFT) == 2
     hardware.close()
     hardware.close()
     assert machine.state() == "inactive"

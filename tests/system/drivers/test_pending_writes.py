@@ -12,6 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
+from hacore.admin.api.machine_checks import can_abort_connections
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Processes
 from hacore.core.operations.jobs import JobOperations
@@ -124,10 +125,10 @@ def test_unsent_data_is_reported_without_root() -> None:
 @in_own_namespaces
 def test_only_root_finds_out_whether_the_kernel_aborts_connections() -> None:
     run_shell("ip link set lo up")
-    assert netlink.can_abort_connections()
+    assert can_abort_connections()
     os.seteuid(NOBODY_UID)
     with pytest.raises(PermissionError):
-        netlink.can_abort_connections()
+        can_abort_connections()
 
 
 @needs("nft")

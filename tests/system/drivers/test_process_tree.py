@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from hacore.linux import procfs
-from hacore.linux.procfs import Process, TreeKill, descendants, kill_descendants, kill_marked, read_process
+from hacore.linux.procfs import Process, TreeKill, descendants, read_process
+from hacore_lab.local.process_kills import kill_descendants, kill_marked
 
 ROOT = Path(__file__).parents[3]
 MARK = "HACORE_TEST_TREE"
@@ -226,7 +227,7 @@ def test_marked_orphans_are_killed_with_unmarked_descendants(start: Start, tmp_p
 
 def test_marked_caller_is_spared(start: Start) -> None:
     caller = start(
-        "import os, sys; from hacore.linux.procfs import kill_marked\n"
+        "import os, sys; from hacore_lab.local.process_kills import kill_marked\n"
         f"sys.exit(10 + kill_marked({MARK!r}, os.environ[{MARK!r}]))"
     )
     assert caller.wait(10) == 10

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import HISTORY, Committed, Snapshot
 from hacore.node.config.store_backends import EtcdBackend
@@ -33,7 +34,7 @@ def configure(directory: Path, url: str) -> EtcdBackend:
 
 def set_up_by_hacore(directory: Path, backend: EtcdBackend) -> None:
     for _ in range(2):
-        EtcdAdmin(backend.endpoints, None, PASSWORD).set_up_users(backend.list_users(directory))
+        set_up_users(EtcdAdmin(backend.endpoints, None, PASSWORD), list_users(backend, directory))
 
 
 def set_up_by_hand(_: Path, backend: EtcdBackend) -> None:
@@ -82,7 +83,7 @@ def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path, monkeypatch:
     client_url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     with one_member(tmp_path) as first:
         backend, admin = configure(tmp_path, first.url), EtcdAdmin((first.url,), None, PASSWORD)
-        admin.set_up_users(backend.list_users(tmp_path))
+        set_up_users(admin, list_users(backend, tmp_path))
         admin.add_learner(f"http://127.0.0.1:{free_port()}")  # abandoned
         members = admin.add_learner(peer_url)
         assert sorted(admin.add_learner(peer_url)) == sorted(members)

@@ -11,9 +11,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
+from hacore.admin.machine.credentials import CertificateAuthority
+from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.node.config.credentials import CertificateAuthority
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
 from hacore.node.config.store_backends import EtcdBackend
@@ -100,7 +101,7 @@ def test_authorised_user_reads_and_writes(store: Store) -> None:
 
 def test_user_without_other_rights_reads_the_version(store: Store) -> None:
     assert isinstance(store, EtcdStore)
-    assert re.match(r"3\.\d+\.\d+", store.version())
+    assert re.match(r"3\.\d+\.\d+", read_version(store.gateway))
 
 
 def test_lost_token_is_replaced(store: Store, member: EtcdMember) -> None:

@@ -13,11 +13,11 @@ from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
 from hacore.admin.cli import main
+from hacore.admin.machine.etcd_health import read_expiry_s
 from hacore.core.documents.schema import MEMBERS
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError
-from hacore.node.stores.etcd_connection import read_expiry_s
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.doctor import check_store
+from hacore.admin.machine import etcd_health
 from hacore.node.config.machine import open_store
-from hacore.node.stores import etcd_admin
 from tests.support.etcd.cluster import EtcdCluster, wait_for
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.etcd.network import needs_namespaces
@@ -85,7 +85,7 @@ def test_lost_large_packets_explain_an_outage(cluster: EtcdCluster, directory: P
 
 @needs_namespaces
 def test_other_time_is_reported_while_the_store_answers(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(etcd_admin, "time_of_day_s", lambda: time.time() + 3 * 3600)
+    monkeypatch.setattr(etcd_health, "time_of_day_s", lambda: time.time() + 3 * 3600)
     assert "3 h behind" in expect(directory, *(("etcd_clock_differs", f"m{number}") for number in range(3)))
 
 
@@ -96,7 +96,7 @@ def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.Monk
     with one_member(tmp_path, options=options, scheme="https") as member:
         write_store_config(tmp_path, [member.url], TLS_FILES)
         assert "not yet valid" in expect(tmp_path, ("etcd_certificate_rejected", member.url))
-        monkeypatch.setattr(etcd_admin, "time_of_day_s", lambda: time.time() - 30 * 86400)
+        monkeypatch.setattr(etcd_health, "time_of_day_s", lambda: time.time() - 30 * 86400)
         text = expect(tmp_path, ("etcd_clock_differs", member.url))
     assert ("30 days ahead" in text, "renew" in text, "hacore recover" in text) == (True, False, False)
 

@@ -9,10 +9,12 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
+from hacore.admin.machine import etcd_health
+from hacore.admin.machine.etcd_health import read_space
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.config.directory import create
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.stores import StoreError, etcd_admin
+from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
@@ -68,7 +70,7 @@ def etcd(tmp_path: Path) -> Iterator[ConfiguredEtcd]:
 
 def test_warning_comes_while_writes_still_succeed(etcd: ConfiguredEtcd) -> None:
     assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["ok"], 0)
-    while not etcd.store.read_space().members[etcd.url].is_near_quota():
+    while not read_space(etcd.store.gateway).members[etcd.url].is_near_quota():
         etcd.write(1)
     assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["warn"], 1)
     assert 0.8 * QUOTA_BYTES <= etcd.read_metric("size_bytes") < etcd.read_metric("quota_bytes") == QUOTA_BYTES
@@ -80,7 +82,7 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
         pass
     assert isinstance(answer, Unavailable)
     assert "database space exceeded" in answer.reason
-    wait_for("the alarm", lambda: etcd.store.read_space().has_alarm)
+    wait_for("the alarm", lambda: read_space(etcd.store.gateway).has_alarm)
     assert isinstance(etcd.store.read(("",)), Snapshot)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail", "warn"], 1)
 
@@ -97,8 +99,8 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
 
 def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """First compaction has never run, then it has run once and stopped."""
-    monkeypatch.setattr(etcd_admin, "FIRST_COMPACTION_REVISIONS", 15)
-    monkeypatch.setattr(etcd_admin, "MAX_KEPT_REVISIONS", 40)
+    monkeypatch.setattr(etcd_health, "FIRST_COMPACTION_REVISIONS", 15)
+    monkeypatch.setattr(etcd_health, "MAX_KEPT_REVISIONS", 40)
     for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
         etcd.write(writes)  # the doctor writes ten revisions more
         assert etcd.read_levels("compaction") == [level]
@@ -111,7 +113,7 @@ def test_member_without_a_quota_is_never_near_it(tmp_path: Path) -> None:
     options = ["--quota-backend-bytes=-1"]
     with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
         wait_for_answer(store)
-        assert not store.read_space().members[member.url].is_near_quota()
+        assert not read_space(store.gateway).members[member.url].is_near_quota()
 
 
 def test_large_document_is_a_warning_while_it_can_be_written(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.status_reader import diagnose_outage
+from hacore.admin.machine.etcd_health import probe_endpoints
 from hacore.core.evidence.etcd_verdicts import MemberVerdict, judge_member
 from hacore.node.config.machine import open_store
 from hacore.node.stores.etcd import EtcdStore
@@ -23,7 +24,7 @@ def judge(directory: Path, url: str) -> MemberVerdict:
     write_store_config(directory, [url], TLS_FILES if url.startswith("https") else "")
     with closing(open_store(directory, 3)) as store:
         assert isinstance(store, EtcdStore)
-        health = store.probe_endpoints()
+        health = probe_endpoints(store.gateway)
     return judge_member(health, health.members[0])
 
 

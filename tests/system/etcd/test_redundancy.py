@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from hacore.admin.api.doctor import check_store
 from hacore.admin.api.store_checks import check_endpoints
 from hacore.admin.cli import main
-from hacore.node.config.credentials import LIFETIME, CertificateAuthority
+from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME, open_store
 from hacore.node.runtime.lease_messages import listener_key
 from tests.support.etcd.cluster import EtcdCluster, wait_for

@@ -20,7 +20,7 @@ from hacore.core.documents.schema import lrm_of, resources_of, status_of
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_cgroups
+from hacore_lab.local.process_kills import remove_empty_cgroups
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 from tests.support.doc_commands import read_sections

@@ -14,12 +14,12 @@ from hacore.core.documents.schema import Resource
 from hacore.core.operations import jobs
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import remove_empty_cgroups
 from hacore.node.runtime import workers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import ServiceFinder
 from hacore.node.trace.recorder import Trace
 from hacore.services import Config, join_config, split_config
+from hacore_lab.local.process_kills import remove_empty_cgroups
 from tests.support.watchdog_machine import wait_until
 
 SID, NAMES, SECRET = "group:shop", ("ip", "disk", "db"), "5ecret"

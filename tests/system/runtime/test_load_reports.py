@@ -11,7 +11,7 @@ from hacore.admin.api.store_access import update
 from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, load_reports_of
 from hacore.core.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
-from hacore.linux.hardware import read_machine, read_size
+from hacore.node.reports.usage import read_machine, read_size
 from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
 from tests.support.needs import needs_control_groups
 

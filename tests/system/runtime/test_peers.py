@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.core.documents.schema import SECRET_KEY
@@ -34,7 +35,6 @@ from hacore.node.runtime.lease_messages import (
     PeerDirectory,
     listener_key,
     ping_peers,
-    request_round,
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore

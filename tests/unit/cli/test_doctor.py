@@ -13,15 +13,15 @@ from hacore.admin.api import doctor, machine_checks, store_checks
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.explain.findings import FindingCode
+from hacore.admin.machine.credentials import CertificateAuthority
+from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Snapshot, Unavailable
-from hacore.node.config.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd
-from hacore.node.stores.etcd_admin import EtcdMemberSpace, SpaceReport
 from hacore.proxmox.backend import CorosyncError, CorosyncTimeouts
 from hacore.proxmox.pmxcfs import PmxcfsStore
 from hacore.proxmox.pmxcfs_worker import ProcessGroup
@@ -50,7 +50,6 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
         "clock",
         "unit",
         "groups",
-        "isolation",
     }
     assert findings_at(result, "ok") == passed
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
@@ -206,7 +205,7 @@ def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
     [("3.4.21", True), ("3.4.22", False), ("3.5.5", True), ("3.5.6-rc.0", False), ("3.6.0", False)],
 )
 def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
-    assert bool(etcd.find_version_risk(version)) == is_risky
+    assert bool(find_version_risk(version)) == is_risky
 
 
 def test_local_cluster_is_checked(cluster: FakeCluster) -> None:
@@ -252,7 +251,8 @@ def fill_etcd(host: HealthyHost) -> None:
     full = EtcdMemberSpace(size_bytes=100, quota_bytes=100, revision=10**9, compacted_revision=0)
     space = SpaceReport({"a": full}, {"b": "b does not answer"}, has_alarm=True)
     host.patch.setattr(store_checks, "EtcdStore", SqliteStore)
-    host.patch.setattr(SqliteStore, "read_space", lambda _: space, raising=False)
+    host.patch.setattr(SqliteStore, "gateway", None, raising=False)
+    host.patch.setattr(store_checks, "read_space", lambda _: space)
 
 
 def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
@@ -265,9 +265,10 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.write('node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9", "http://127.0.0.1:10"]\n')
     host.patch.setattr(etcd.EtcdStore, "read", read)
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
-    host.patch.setattr(etcd.EtcdStore, "version", lambda _: "3.5.5")
-    host.patch.setattr(etcd.EtcdStore, "read_space", raise_on_call(StoreError("no answer")))
-    host.patch.setattr(etcd.EtcdStore, "read_health", lambda _: health or make_etcd())
+    host.patch.setattr(store_checks, "read_version", lambda _: "3.5.5")
+    host.patch.setattr(store_checks, "read_space", raise_on_call(StoreError("no answer")))
+    for module in ("store_checks", "status_reader"):
+        host.patch.setattr(f"hacore.admin.api.{module}.read_member_health", lambda _: health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
 

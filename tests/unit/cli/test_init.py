@@ -6,10 +6,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
+from hacore.admin.machine.template import format_config, write_config
 from hacore.core.errors import HacoreError
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.config.template import format_config, write_config
 from hacore.proxmox.backend import PmxcfsBackend
 from hacore_lab.local.sqlite import SqliteBackend
 

@@ -10,11 +10,11 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, run_relay
+from hacore.admin.machine.relay import RelayedStore
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
-from hacore.node.stores.relay import RelayedStore
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

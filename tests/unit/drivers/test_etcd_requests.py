@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.machine.etcd_health import find_version_risk
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError, etcd, etcd_gateway
-from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore, find_version_risk
+from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, NoAnswerError
+from hacore.node.stores.etcd_watch import EtcdWatch
 
 MEMBERS = ("http://192.0.2.1", "http://192.0.2.2")
 LOST = OSError("connection reset")
@@ -265,8 +267,8 @@ def test_no_change_is_reported_while_reads_are_futile(
     store: EtcdStore, server: FakeEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answered = []
-    monkeypatch.setattr(etcd.EtcdWatch, "has_changed", lambda *_: True)
-    monkeypatch.setattr(etcd.EtcdWatch, "follow_call", lambda _, is_answered: answered.append(is_answered))
+    monkeypatch.setattr(EtcdWatch, "has_changed", lambda *_: True)
+    monkeypatch.setattr(EtcdWatch, "follow_call", lambda _, is_answered: answered.append(is_answered))
     assert store.has_changed(0, ("",))
     server.faults = [LOST]
     store.transact({}, {"a": 2})

@@ -11,11 +11,11 @@ from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.conditions import WarningCode, find_conditions, find_etcd_conditions
+from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.node.config.credentials import create_credentials
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import AuthorityCollector
 from hacore_lab.local.sqlite import SqliteBackend

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from hacore.linux.hardware import read_size
+from hacore.node.reports.usage import read_size
 
 
 def test_size_is_limited_by_the_control_group_and_those_above_it(tmp_path: Path) -> None:

@@ -19,6 +19,8 @@ from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.findings import Finding, FindingCode
+from hacore.admin.machine.template import format_config, write_config
+from hacore.admin.machine.watchdog_tools import driver_modules
 from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.core.protocol.requests import JSON, Snapshot
@@ -28,7 +30,6 @@ from hacore.linux.systemd_units import has_unit, is_active, run_program, start_u
 from hacore.node.config.directory import POLL_INTERVAL_S
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.config.template import format_config, write_config
 from hacore.node.runtime.lease_messages import listener_key
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
@@ -60,7 +61,7 @@ def load_watchdog_module() -> str:
     if (watchdog := _find_trusted_watchdog()) and (MODULE_FILE.exists() or not watchdog.is_softdog):
         return ""
     MODULE_FILE.parent.mkdir(parents=True, exist_ok=True)
-    for module in watchdog_info.driver_modules(watchdog_info.SYSTEM_ROOT):
+    for module in driver_modules(watchdog_info.SYSTEM_ROOT):
         replace_file(MODULE_FILE, MODULE_SETTINGS.format(module=module).encode(), 0o644)  # first: we may be interrupted
         watchdog = _find_trusted_watchdog() if run_program("modprobe", module) else None
         if watchdog and (module == "softdog" or not watchdog.is_softdog):

@@ -22,15 +22,22 @@ from hacore.admin.api.setup import (
     write_origin,
 )
 from hacore.admin.api.store_access import update
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
-from hacore.core.errors import InvalidInputError, RefusedError
-from hacore.linux.clock import now_s
-from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.credentials import (
+from hacore.admin.machine.credentials import (
     create_credentials,
     install_archive,
     read_addresses,
 )
+from hacore.admin.machine.etcd_setup import (
+    USE_EXISTING_ADVICE,
+    check_etcd_unused,
+    is_listening,
+    list_users,
+    set_up_users,
+)
+from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
+from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.linux.clock import now_s
+from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import check_timing_names, read_members, timing_of
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -38,13 +45,10 @@ from hacore.node.fence_agents import PowerError, query_status
 from hacore.node.runtime.etcd_member import (
     CLIENT_PORT,
     PEER_PORT,
-    USE_EXISTING_ADVICE,
-    check_etcd_unused,
     format_url,
     has_etcd_data,
     has_etcd_joined,
     is_etcd_configured,
-    is_listening,
     load_backend,
     open_admin,
     start_etcd_member,
@@ -126,7 +130,7 @@ def start_first_member(
     report("starting etcd, and creating its users")
     start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)})
     admin = open_admin(directory, [format_url(addresses[node], CLIENT_PORT)])
-    admin.set_up_users(load_backend(directory).list_users(directory))
+    set_up_users(admin, list_users(load_backend(directory), directory))
     return [member.name for member in admin.list_members() if not member.is_learner]
 
 

@@ -11,15 +11,15 @@ from pathlib import Path
 import msgspec
 
 from hacore.admin.api.setup import CommonSettings
-from hacore.core.documents.schema import check_node, members_of
-from hacore.core.documents.validation import DocumentFilter
-from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError
-from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.credentials import (
+from hacore.admin.machine.credentials import (
     create_credentials,
     pack_installed,
     read_addresses,
 )
+from hacore.core.documents.schema import check_node, members_of
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError
+from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -35,7 +35,7 @@ class Invitation(msgspec.Struct, frozen=True):
     nodes: list[str]
     endpoints: list[str]
     archive: bytes
-    """The machine's certificates and passwords: see :mod:`hacore.node.config.credentials`."""
+    """The machine's certificates and passwords: see :mod:`hacore.admin.machine.credentials`."""
     common: CommonSettings
 
     def to_json(self) -> bytes:

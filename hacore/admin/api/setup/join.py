@@ -20,24 +20,28 @@ from hacore.admin.api.setup import (
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.findings import refuse_failures
+from hacore.admin.machine.credentials import (
+    extract_root_password,
+    has_same_passwords,
+    install_archive,
+    install_authority,
+)
+from hacore.admin.machine.etcd_setup import check_etcd_unused, has_etcd_authority_of
+from hacore.admin.machine.template import format_witness_config, write_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.credentials import extract_root_password, has_same_passwords, install_archive, install_authority
 from hacore.node.config.directory import POLL_INTERVAL_S
 from hacore.node.config.machine import CONFIG_NAME, load_config
-from hacore.node.config.template import format_witness_config, write_config
 from hacore.node.runtime.etcd_member import (
     CLIENT_PORT,
     DATA_DIRECTORY,
     PEER_PORT,
     add_member,
     ask_for_members,
-    check_etcd_unused,
     find_host,
     find_member,
     format_url,
-    has_etcd_authority_of,
     has_etcd_data,
     has_quorum,
     is_etcd_configured,

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from hacore.admin.api.setup import START_TIMEOUT_S, Report, Setup, check_system, start_daemons, summarise
 from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.machine.etcd_setup import is_listening
 from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
@@ -109,7 +110,7 @@ def refuse_answers(etcd_addresses: Iterable[str], peers: PeerDirectory, own_node
     """Raise RefusedError if an etcd member or a CRM answers on another machine."""
     others = sorted({*etcd_addresses} - {*find_addresses()})
     with ThreadPoolExecutor() as pool:
-        found = [f"etcd at {host}" for host in compress(others, pool.map(etcd_member.is_listening, others))]
+        found = [f"etcd at {host}" for host in compress(others, pool.map(is_listening, others))]
     found += [node for node, pong in ping_peers(peers, own_node).items() if pong.addresses and node != own_node]
     if found:
         raise RefusedError(f"{found[0]} still answers; switch that machine off, or see `hacore doctor`")

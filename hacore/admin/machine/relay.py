@@ -13,13 +13,13 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
+from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, read_space
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_admin import SpaceReport
 
 MAX_REQUEST_BYTES = 1024
 ANSWER_TIMEOUT_S = 30.0
@@ -54,7 +54,11 @@ def _read(store: Store, request: _Request) -> _Answer:
     if isinstance(request, str):
         if not isinstance(store, EtcdStore):
             return _Answer()
-        return _Answer(space=store.read_space()) if request == "space" else _Answer(health=store.read_health())
+        return (
+            _Answer(space=read_space(store.gateway))
+            if request == "space"
+            else _Answer(health=read_member_health(store.gateway))
+        )
     if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
     documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
@@ -73,11 +77,11 @@ class RelayedStore:
         answer = self._ask(prefixes)
         return answer.snapshot or answer.unavailable or Unavailable("the relay has sent an empty answer")
 
-    def read_space(self) -> SpaceReport | None:
+    def fetch_space(self) -> SpaceReport | None:
         """Return the size and quota of etcd's members; None for other stores."""
         return self._ask("space").space
 
-    def read_health(self) -> EtcdHealth | None:
+    def fetch_health(self) -> EtcdHealth | None:
         """Return which of etcd's members work; None for other stores."""
         return self._ask("health").health
 

@@ -35,6 +35,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.linux.file_access import make_private_directory, open_lock_file, replace_file, replace_private
 from hacore.node.config.machine import has_authority
+from hacore.node.runtime.etcd_member import ETCD_DIRECTORY, ETCD_MEMBER_NAME
 
 AUTHORITY_LIFETIME = timedelta(days=3650)
 LIFETIME = timedelta(days=730)
@@ -179,14 +180,10 @@ def _key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
 
-ETCD_DIRECTORY = Path("/etc/etcd")
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
 AUTHORITY_FILES = ("root-password", "authority.pem")
 """In this order, so that a machine which has the authority has both."""
-ETCD_MEMBER_NAME = "hacore-etcd-member"
-"""A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
-etcd asks for no password."""
 
 
 class ArchivedFile(NamedTuple):
@@ -240,13 +237,8 @@ def is_authority_shared(directory: Path) -> bool:
     return any(entry.name.endswith("/authority.pem") for archive in archives for entry, _ in _unpack(archive))
 
 
-def read_root_password(directory: Path) -> str:
-    """Return the password of etcd's user root, which is kept with the authority. Raises OSError."""
-    return (directory / "authority" / "root-password").read_text().rstrip("\n")
-
-
 def extract_root_password(archive: bytes) -> str:
-    """Return the same password from an archive that has the authority."""
+    """Return the password of etcd's user root from an archive that has the authority."""
     (password,) = (content for entry, content in _unpack(archive) if entry.name.endswith("/root-password"))
     return password.decode().rstrip("\n")
 

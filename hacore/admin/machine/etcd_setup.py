@@ -1,0 +1,123 @@
+"""Checks that etcd is free for a new cluster, and creates its users."""
+
+from __future__ import annotations
+
+import socket
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.errors import RefusedError, StoreError
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.systemd_units import has_unit, is_active, run_program
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+from hacore.node.config.store_backends import EtcdBackend, read_password
+from hacore.node.runtime.etcd_member import (
+    CLIENT_PORT,
+    DATA_DIRECTORY,
+    ETCD_DIRECTORY,
+    PEER_PORT,
+    SETTINGS_FILE,
+    is_etcd_configured,
+    read_settings_file,
+)
+from hacore.node.stores.encoding import leave_out_key, prefix_range
+from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import Call, EtcdAdmin
+
+PACKAGE_DATA_DIRECTORY = Path("/var/lib/etcd/default")
+"""The data of the etcd that the package starts at its installation, on the loopback interface."""
+
+
+USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/deploy.md'
+
+
+def has_etcd_authority_of(directory: Path) -> bool:
+    """Whether the etcd member trusts the same authorities as the client in ``directory``."""
+    path = ETCD_DIRECTORY / "ca.pem"
+    return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
+
+
+def check_etcd_unused() -> None:
+    """Raise RefusedError unless etcd is installed, and has neither settings nor keys."""
+    if not has_unit("etcd"):
+        raise RefusedError("etcd is not installed; run `apt-get install etcd-server etcd-client`")
+    if is_etcd_configured():
+        raise RefusedError(
+            f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
+            "run `apt-get purge etcd-server`, and install that package again"
+        )
+    if any(line.strip() and not line.lstrip().startswith("#") for line in read_settings_file().splitlines()):
+        raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")
+    if DATA_DIRECTORY.exists():
+        raise RefusedError(f"{DATA_DIRECTORY} has the data of an earlier cluster; move it away if you do not need it")
+    if (is_active("etcd") or PACKAGE_DATA_DIRECTORY.exists()) and not _has_never_written():
+        raise RefusedError(f"the etcd on this machine is in use, and was not changed; {USE_EXISTING_ADVICE}")
+
+
+def _has_never_written() -> bool:
+    """Whether the package's etcd answers without a password, and still has its first revision."""
+    with ExitStack() as stack, suppress(StoreError):
+        if not is_active("etcd"):
+            stack.callback(run_program, "systemctl", "stop", "etcd")
+            run_program("systemctl", "start", "etcd")
+        store = stack.enter_context(closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)))
+        answer = store.read(("",))
+        return isinstance(answer, Snapshot) and answer.revision == 1
+    return False
+
+
+def is_listening(address: str) -> bool:
+    """Whether a member of any cluster accepts connections at this address."""
+    with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
+        return True
+    return False
+
+
+class EtcdUser(NamedTuple):
+    """A user, with a role of the same name that has this access to the ranges of keys, each a start and an end."""
+
+    password: str
+    access: Literal["READ", "READWRITE"]
+    ranges: Sequence[tuple[bytes, bytes]]
+
+
+def _add_user(call: Call, name: str, user: EtcdUser) -> None:
+    if name not in call("auth/user/list", {}).get("users", ()):
+        call("auth/user/add", {"name": name, "password": user.password, "options": {}})
+    if name not in call("auth/role/list", {}).get("roles", ()):
+        call("auth/role/add", {"name": name})
+    for start, end in user.ranges:
+        keys = {"key": b64encode(start).decode(), "range_end": b64encode(end).decode()}
+        call("auth/role/grant", {"name": name, "perm": {"permType": user.access, **keys}})
+    call("auth/user/grant", {"user": name, "role": name})
+
+
+def list_users(backend: EtcdBackend, directory: Path) -> dict[str, EtcdUser]:
+    """Return both users of hacore.toml, each with the permissions that it needs. Raises StoreError."""
+    keys = prefix_range(backend.prefix)
+    readable = leave_out_key(keys, (backend.prefix + SECRET_KEY).encode())
+    return {
+        backend.user: EtcdUser(read_password(directory / backend.password_file), "READWRITE", [keys]),
+        backend.metrics_user: EtcdUser(read_password(directory / backend.metrics_password_file), "READ", readable),
+    }
+
+
+def set_up_users(admin: EtcdAdmin, users: Mapping[str, EtcdUser]) -> None:
+    """Create root and these users, and enable authentication. Nothing is changed if it is enabled already."""
+
+    def set_up(call: Call) -> None:
+        try:
+            call("auth/authenticate", {"name": "root", "password": admin.root_password})
+            return
+        except StoreError as problem:
+            if "authentication is not enabled" not in str(problem):
+                raise
+        for name, user in {"root": EtcdUser(admin.root_password, "READWRITE", ()), **users}.items():
+            _add_user(call, name, user)
+        call("auth/enable", {})
+
+    admin.retry("create etcd's users", set_up, logs_in=False)
