@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def find_shared(name: str) -> Path:
-    """Return the directory ``spec`` or ``diagrams`` of a checkout, or else its installed copy."""
+    """Return the directory ``spec`` of a checkout, or else its installed copy."""
     in_checkout = Path(__file__).parents[1] / name
     if (in_checkout / "README.md").exists():
         return in_checkout

@@ -7,7 +7,6 @@ import subprocess
 import tempfile
 from base64 import b64decode
 from pathlib import Path
-from typing import Literal
 
 from playwright.sync_api import Page
 
@@ -22,10 +21,9 @@ SERVICES = (
 )
 
 
-def save(page: Page, name: str, width: int, height: int, scheme: Literal["light", "dark"] = "light") -> None:
+def save(page: Page, name: str, width: int, height: int) -> None:
     """Save the visible part of the page as WebP, which is much smaller than PNG."""
     page.set_viewport_size({"width": width, "height": height})
-    page.emulate_media(color_scheme=scheme)
     page.mouse.move(0, 0)
     page.wait_for_timeout(500)
     picture = page.context.new_cdp_session(page).send("Page.captureScreenshot", {"format": "webp", "quality": 70})
@@ -37,31 +35,16 @@ def take_screenshots(page: Page, hacore: list[str]) -> None:
     for service in SERVICES:
         subprocess.run([*hacore, "add", *shlex.split(service)], check=True)
     page.get_by_text("3 of 3 services running").wait_for()
-    node = page.locator("a.card", has_not_text="master").last.locator("h3").inner_text()
+    node = page.locator(".grid .card", has_not_text="master").last.locator("h3").inner_text()
     subprocess.run([*hacore, "local", "power", node, "off"], check=True)
     page.get_by_text("was marked for fencing").first.wait_for()
     page.get_by_text("is being fenced").wait_for()
     save(page, "cluster", 1100, 905)
     page.get_by_text("3 of 3 services running").wait_for()
-    save(page, "phone", 390, 844, "dark")
 
-    page.get_by_role("link", name=f"moved from {node} to").first.click()
-    page.get_by_text("What failed first").wait_for()
+    page.get_by_role("link", name="Why? proc:web").click()
+    page.get_by_text("Asked at").wait_for()
     save(page, "events", 1100, 720)
-
-    page.get_by_role("link", name="States", exact=True).click()
-    page.get_by_role("link", name="LRM", exact=True).click()
-    page.locator('.current[data-state="lrm/active"]').wait_for()
-    save(page, "states", 1100, 900, "dark")
-
-    page.get_by_role("link", name="Replay", exact=True).click()
-    page.get_by_role("link", name=f"Failover of {node}").click()
-    page.get_by_role("button", name="from fence to recovery").click()
-    page.locator('.current[data-state="service/recovery"]').wait_for()
-    save(page, "replay", 1100, 900)
-
-    page.get_by_role("link", name="Timing", exact=True).click()
-    save(page, "timing", 1100, 930)
 
 
 def main() -> None:

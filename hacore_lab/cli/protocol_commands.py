@@ -169,9 +169,9 @@ def coverage(*, write: bool) -> None:
     The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, one `hacore local demo`,
     and in a checkout some scenarios of the tests. This takes about two minutes.
     """
-    from hacore.node.trace.reader import read_traces
     from hacore_lab.local.demo import TIMING, Demo
     from hacore_lab.sim.coverage import Coverage, coverage_page, measure_simulated
+    from hacore_lab.trace_check.reader import read_traces
     from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 
     real = Coverage()

@@ -319,8 +319,8 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 @json_option
 @click.pass_context
 def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
-    from hacore.node.trace.reader import TraceError
     from hacore_lab.trace_check.checker import check as check_traces
+    from hacore_lab.trace_check.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError
     from model_check.tla.trace_validation import validate_traces
 

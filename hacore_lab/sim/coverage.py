@@ -11,11 +11,11 @@ from pathlib import Path
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
 from hacore.node.trace.format import ROUTINE_ROWS
-from hacore.node.trace.reader import ProcessRun, Traces
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.reader import ProcessRun, Traces
 
 
 @dataclass(slots=True)

@@ -15,10 +15,11 @@ from typing import IO, Any
 import msgspec
 
 from hacore.core.protocol.requests import JSON, Document, Request, Snapshot
-from hacore.node.trace.format import as_recorded, is_routine, process_start, request_line
-from hacore.node.trace.reader import HARDWARE_EVENTS_FILE, Line, Traces
+from hacore.node.trace.format import HARDWARE_EVENTS_FILE, is_routine, process_start, request_line
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
+from hacore_lab.trace_check.decoding import as_recorded
+from hacore_lab.trace_check.reader import Line, Traces
 
 
 @contextmanager

@@ -7,12 +7,11 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from hacore.admin.explain.timeline import Timeline
-from hacore.admin.explain.trace_evidence import needless_resets
 from hacore.core.protocol.properties import WELL_FORMED
 from hacore.node.trace.format import own_tables_digest
-from hacore.node.trace.reader import MergedTrace, TraceError, TraceProblem, Traces, merge_traces, read_traces
 from hacore_lab.trace_check.conformance import check_steps, check_watchdog_mux
+from hacore_lab.trace_check.needless_resets import find_needless_resets
+from hacore_lab.trace_check.reader import MergedTrace, TraceError, TraceProblem, Traces, merge_traces, read_traces
 from hacore_lab.trace_check.replay import replay
 from hacore_lab.trace_check.trace_safety import TraceSafetyChecker, check_leases
 
@@ -71,4 +70,4 @@ def _find_problems(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]
     if not order.problems:  # otherwise the order of the lines is not known
         yield from TraceSafetyChecker(traces, order).find_violations()
         if traces.hardware:  # only that log shows resets
-            yield from needless_resets(Timeline.of(traces, order))
+            yield from find_needless_resets(traces, order)

@@ -25,8 +25,8 @@ from hacore.core.protocol.requests import Purpose
 from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
-from hacore.node.trace.format import ROUNDING_S, decode_answer
-from hacore.node.trace.reader import Line, ProcessRun, TraceProblem
+from hacore_lab.trace_check.decoding import ROUNDING_S, decode_answer
+from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
 
 CLIENT_FACTS = frozenset(
     {

@@ -18,7 +18,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import Purpose
 from hacore.core.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
-from hacore.node.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
+from hacore_lab.trace_check.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
 """The states of a service record that are mapped to the specification; request_start is mapped to stopped."""

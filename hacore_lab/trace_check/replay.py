@@ -21,8 +21,9 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.properties import REPLAY
 from hacore.core.protocol.requests import EXIT_NOTICE, HANG_NOTICE, Job, Outcome, Request
-from hacore.node.trace.format import as_recorded, decode_answer, request_fields
-from hacore.node.trace.reader import Line, ProcessRun, TraceProblem
+from hacore.node.trace.format import request_fields
+from hacore_lab.trace_check.decoding import as_recorded, decode_answer
+from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
 
 _HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""

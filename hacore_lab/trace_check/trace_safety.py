@@ -6,7 +6,7 @@ them. Details that the sentences of the properties leave open:
   while that lock is held, or the node is known to be off, and the service no longer runs on the node.
 - OneLockOwner: only the machine that is registered for a node commits transactions as that node.
 - AckOnce: retries, the upkeep of running services and the protection of stopped ones are exempt.
-- NoNeedlessReset is checked by :mod:`hacore.admin.explain.why`, ResetBeforeTakeover by
+- NoNeedlessReset is checked by :mod:`hacore_lab.trace_check.needless_resets`, ResetBeforeTakeover by
   :func:`check_leases`.
 
 Whether a service runs on a node follows from what its workers found or did, until a verified kill or until the node
@@ -32,8 +32,16 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.core.protocol.properties import RESET_BEFORE_TAKEOVER, UNTOUCHED_STATES
 from hacore.core.protocol.requests import NO_ANSWER, Document, Purpose
-from hacore.node.trace.format import ROUNDING_S
-from hacore.node.trace.reader import NODE_DOWN_EVENTS, Line, MergedTrace, ProcessRun, TimedLine, TraceProblem, Traces
+from hacore_lab.trace_check.decoding import ROUNDING_S
+from hacore_lab.trace_check.reader import (
+    NODE_DOWN_EVENTS,
+    Line,
+    MergedTrace,
+    ProcessRun,
+    TimedLine,
+    TraceProblem,
+    Traces,
+)
 
 UNGUARDED_STATES = frozenset({"freeze", "new"})
 """States in which a service may run without a watchdog."""

@@ -1,6 +1,5 @@
-"""Results of checks as one self-contained HTML page, with the style and the player of ``hacore web``."""
+"""Results of checks as one self-contained HTML page, in the style of ``hacore web``, with a player."""
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from importlib.resources import files
@@ -16,8 +15,10 @@ from model_check.report.outcome import Check, worst_verdict
 from model_check.report.playback import play_violations
 
 STATIC = files("hacore") / "admin" / "web" / "static"
-PLAYER_MODULES = ("dom.js", "diagram.js", "player.js")
-"""They import only each other, so they are one module when joined without their imports."""
+REPORT = files("model_check") / "report"
+STYLES = (STATIC / "page.css", REPORT / "player.css")
+SCRIPTS = (STATIC / "dom.js", REPORT / "diagram.js", REPORT / "player.js")
+"""They become one module, so each can use the functions of those before it."""
 TEMPLATES = Environment(loader=PackageLoader("model_check", "report"), autoescape=True, undefined=StrictUndefined)
 
 
@@ -33,7 +34,6 @@ def as_html(
     playbacks = [list(play_violations(f"{check.group} {check.name}", check.violations, diagrams)) for check in failed]
     shown = {frame.diagram for of_check in playbacks for playback in of_check for frame in playback.frames}
     rows = {row for check in checks for row, count in check.fired.items() if count}
-    script = "".join((STATIC / name).read_text("utf-8") for name in PLAYER_MODULES)
     page = TEMPLATES.get_template("report.html").render(
         formats=formats,
         checks=checks,
@@ -46,8 +46,8 @@ def as_html(
         simulated=simulated,
         playbacks=[list(map(asdict, of_check)) for of_check in playbacks],
         drawings={name: diagrams.annotate(name) for name in shown & diagrams.drawings.keys()},
-        style=(STATIC / "page.css").read_text("utf-8"),
-        script=re.sub(r"(?m)^import .*\n", "", script),
+        style="".join(path.read_text("utf-8") for path in STYLES),
+        script="".join(path.read_text("utf-8") for path in SCRIPTS),
     )
     return formats.clean_xml(page)
 

@@ -1,15 +1,25 @@
-"""The frames that the player of the status page and of the HTML report shows, and counterexamples as such frames."""
+"""Counterexamples as the frames that the player of the HTML report shows."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hacore.core.protocol.table import Machine, Table
+from hacore.core.protocol.table import Table
 from model_check.report.diagrams import Diagrams
 from model_check.report.formats import rows_of, step_title, summarise_violation
 from model_check.report.outcome import Step, Violation
 
 FIELD_TABLES = {"state": "service", "node_state": "node"}
 """The table whose state a field holds, if the field is not named after the table."""
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """One instance of a table, in one state."""
+
+    table: str
+    name: str
+    """The field of the model that holds the state."""
+    state: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +40,7 @@ class Frame:
 
 @dataclass(frozen=True, slots=True)
 class Playback:
-    """A failover or a counterexample."""
+    """A counterexample."""
 
     title: str
     summary: str

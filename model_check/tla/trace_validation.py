@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from hacore.node.trace.reader import merge_traces, read_traces
+from hacore_lab.trace_check.reader import merge_traces, read_traces
 from hacore_lab.trace_check.refinement import find_services, to_spec_trace
 from model_check.tla.spec import run_spec
 

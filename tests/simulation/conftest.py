@@ -10,12 +10,12 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import PropertyDeclaration
-from hacore.node.trace.reader import Traces, merge_traces
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
 from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.reader import Traces, merge_traces
 
 HACORE_TABLES = dict(TABLES)
 FOREIGN_PROTOCOL_OPTIONS = frozenset({"tables", "crm", "lrm", "mux", "worker"})

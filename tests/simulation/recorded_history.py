@@ -16,7 +16,6 @@ from hacore.node.history.observer import DaemonObserver
 from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import write_traces
 
 
 class _Recorder:
@@ -42,16 +41,11 @@ class _Recorder:
 
 @contextmanager
 def record_history(sim: Simulator, directory: Path) -> Iterator[None]:
-    """Write traces. In the end, ``machines/NODE`` is each node's directory, with the store and only its own traces."""
+    """Record the history. In the end, ``directory`` has a store with that history and the last documents."""
     sim.observers.append(recorder := _Recorder(sim))
-    with write_traces(sim, directory):
-        yield
-    SqliteStore.create(path := directory / "shared.db")
+    yield
+    SqliteStore.create(path := directory / "store.db")
     with closing(SqliteStore(path, 10.0)) as store:
         store.transact({}, {key: document.value for key, document in sim.store.documents.items()})
         for key in MAX_BYTES:
             append(store, key, [entry for entry in recorder.entries if entry.document == key])
-    for node in sim.nodes:
-        (machine := directory / "machines" / node).mkdir(parents=True)
-        (machine / "store.db").symlink_to(path)
-        (machine / "hacore.toml").write_text(f'state = "{directory / "nodes" / node}"')

@@ -28,8 +28,7 @@ from hacore.core.protocol.requests import JSON, Document, Snapshot
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
-    from hacore.admin.api.history import HistoryReport
-    from hacore.admin.api.traces import Explainer
+    from hacore.admin.api.history import Explainer, HistoryReport
     from hacore.admin.explain.findings import Finding
 
 
@@ -140,11 +139,11 @@ class Cluster(StoreConnection):
 
         return list(run_checks(self.directory))
 
-    def why(self, *places: Path) -> Explainer:
-        """Return an explainer, as in ``cluster.why().fenced("node1")``. It adds the traces here, or in ``places``."""
-        from hacore.admin.api.traces import Explainer
+    def why(self) -> Explainer:
+        """Return an explainer, as in ``cluster.why().fenced("node1")``."""
+        from hacore.admin.api.history import Explainer
 
-        return Explainer(self.directory, places)
+        return Explainer(self.store, self._status_reader)
 
     def history(self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None) -> HistoryReport:
         """Return the recorded decisions, events and changes; with ``subject``, only those of that service or node.
@@ -152,8 +151,9 @@ class Cluster(StoreConnection):
         ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries.
         """
         from hacore.admin.api.history import report_history
+        from hacore.node.history.history_store import read_history
 
-        return report_history(self.store, subject, since_s, limit)
+        return report_history(read_history(self.store), subject, since_s, limit)
 
     def documents(self) -> Documents:
         """Return direct access to the documents in the store, for repairs."""

@@ -36,7 +36,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import find_missing
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
-from hacore.node.trace.reader import HARDWARE_EVENTS_FILE
+from hacore.node.trace.format import HARDWARE_EVENTS_FILE
 from hacore.services import ServiceError
 from hacore.services.local_host import open_service
 from hacore.services.starters import check_machine

@@ -1,11 +1,20 @@
-"""The result of ``hacore history``: decisions with their reasons, events on nodes, and changes by operators."""
+"""The results of ``hacore history`` and ``hacore why``."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 
+from hacore.admin.api.arguments import check_arguments
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.why import Answer, explain_fencing, explain_move, explain_outage
 from hacore.admin.explain.wording import describe_entry, describe_gaps, format_time
-from hacore.core.errors import ArgumentError
+from hacore.core.documents.validation import DocumentFilter
+from hacore.core.errors import ArgumentError, StoreError
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import Store
@@ -42,11 +51,10 @@ class HistoryReport:
     """Which entries of the requested time were dropped, because the history is bounded."""
 
 
-def report_history(store: Store, subject: str, since_s: float, limit: int | None) -> HistoryReport:
+def report_history(history: ClusterHistory, subject: str, since_s: float, limit: int | None) -> HistoryReport:
     """See ``Cluster.history``."""
     if limit is not None and limit < 1:
         raise ArgumentError(f"limit is {limit}, but must be at least 1")
-    history = read_history(store)
     found = [
         entry
         for entry in history.entries
@@ -67,3 +75,33 @@ def _publish(history: ClusterHistory, entry: Entry) -> HistoryEntry:
 
 def _list_nodes(entry: Entry) -> list[str]:
     return [node for node in (entry.node, entry.about.get("moved_to")) if node]
+
+
+@check_arguments
+class Explainer:
+    """The result of ``Cluster.why``. Its methods read the store, and raise NotFoundError without such an event."""
+
+    def __init__(self, store: Store, reader: StatusReader) -> None:
+        self._store, self._reader = store, reader
+
+    def fenced(self, node: str) -> Answer:
+        """Explain why the node was fenced last."""
+        return explain_fencing(*self._read(), node, time_of_day_s())
+
+    def outage(self, node: str) -> Answer:
+        """Explain the last time that the node's LRM had its lease extended, killed its services, or resumed."""
+        return explain_outage(*self._read(), node)
+
+    def moved(self, sid: str) -> Answer:
+        """Explain why the service moved to another node last."""
+        return explain_move(*self._read(), sid)
+
+    def waiting(self, sid: str = "") -> Answer:
+        """Explain what the service, or else the whole cluster, waits for."""
+        view, history = self._reader.read_view(), ClusterHistory()
+        with suppress(StoreError):  # the history only adds details
+            history = read_history(self._store)
+        return explain_waiting(view, history, sid)
+
+    def _read(self) -> tuple[ClusterHistory, Snapshot]:
+        return read_history(self._store), DocumentFilter().apply(read_unchecked(self._store))

@@ -13,7 +13,7 @@ from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus
-from hacore.admin.explain.cluster_view import Samples, list_state_samples
+from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.node.config.machine import load_config

@@ -18,7 +18,6 @@ from msgspec import Struct, to_builtins
 
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power, wake_crm
 from hacore.admin.api.store_access import describe_service, open_as_operator, read_unchecked
-from hacore.admin.api.timing import TimingReport
 from hacore.admin.explain.cluster_view import (
     ClusterView,
     InvalidDocument,
@@ -36,7 +35,6 @@ from hacore.admin.machine.relay import RelayedStore, serve_client
 from hacore.core.documents.schema import PAIR_KEY, Command, Disarm, Refusal, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
@@ -270,15 +268,6 @@ class ClusterMonitor:
         """Return the same as ``Cluster.status``. Without ``with_power``, a local cluster is treated like a real one."""
         with self._connect() as (_, reader):
             return reader.read(with_power=with_power)
-
-    def timing(self) -> TimingReport | None:
-        """Return the configured timing; None if it is invalid, of which the status warns."""
-        with self._connect() as (store, _):
-            settings = settings_of(DocumentFilter().apply(read_unchecked(store)))
-        try:
-            return TimingReport.of(settings.timing)
-        except TimingError:
-            return None
 
     def history(self) -> ClusterHistory:
         """Return the cluster's history."""

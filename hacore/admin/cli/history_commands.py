@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
-from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING
 
@@ -14,23 +13,20 @@ import click
 
 from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.completion import complete_node, complete_service, node_argument, service_argument
-from hacore.admin.cli.options import json_option, places_option
+from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import format_columns, print_answer
 from hacore.linux.clock import time_of_day_s
 
 if TYPE_CHECKING:
-    from hacore.admin.api.traces import Explainer
     from hacore.admin.explain.why import Answer
 
 WIDTH = 110
 INDENT = 13 * " "
-MIN_SHOWN_S = 0.005
-"""Shorter times are shown as "at that moment"."""
 
 WHY_HELP = """Explain why something happened, with times and evidence.
 
-The first paragraph is from the store, so it is the same on every node. Traces add what failed first on a node, and the
-lines that show it. The answer names the evidence that it lacks. While the store is down, only traces are used.
+The answer is from the history and the documents in the store, so it is the same on every node. It names the evidence
+that it lacks.
 
 Times are in seconds, counted from the explained event. Ids in brackets are rows of the protocol's tables.
 
@@ -41,10 +37,9 @@ Examples:
   hacore why moved proc:web                why this service moved to another node last
   hacore why waiting                       what the cluster is waiting for
   hacore why waiting proc:web              why this service does not start, or what else it waits for
-  hacore why fenced node2 --trace t        the same with other traces: simulated, or copied from several machines
 
 \b
-Exit codes: 0 explained; 1 no such event is known; 2 neither the store nor traces can be read.
+Exit codes: 0 explained; 1 no such event is known, or the store cannot be read.
 """
 
 
@@ -53,85 +48,48 @@ def why() -> None:
     pass
 
 
-def _ask(question: Callable[[Explainer], Answer], places: tuple[Path, ...], as_json: bool) -> None:
-    from hacore.admin.api.traces import Explainer
-    from hacore.node.trace.reader import TraceError
-
-    ctx = click.get_current_context()
-    try:
-        answer = question(Explainer(ctx.obj, places))
-    except TraceError as problem:
-        click.echo(f"hacore: {problem}", err=True)
-        ctx.exit(2)
+def _print(answer: Answer, as_json: bool) -> None:
     print_answer(asdict(answer), _format_answer(answer), as_json)
 
 
 @why.command(short_help="Explain why a node was fenced.")
 @node_argument
-@places_option
 @json_option
-def fenced(node: str, places: tuple[Path, ...], as_json: bool) -> None:
-    """Explain why NODE was fenced last: what failed first, and what followed."""
-    _ask(lambda explainer: explainer.fenced(node), places, as_json)
+def fenced(node: str, as_json: bool) -> None:
+    """Explain why NODE was fenced last."""
+    _print(open_cluster().why().fenced(node), as_json)
 
 
 @why.command(short_help="Explain why a node kept or killed its services.")
 @node_argument
-@places_option
 @json_option
-def outage(node: str, places: tuple[Path, ...], as_json: bool) -> None:
+def outage(node: str, as_json: bool) -> None:
     """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
-    _ask(lambda explainer: explainer.outage(node), places, as_json)
+    _print(open_cluster().why().outage(node), as_json)
 
 
 @why.command(short_help="Explain why a service moved.")
 @service_argument
-@places_option
 @json_option
-def moved(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
+def moved(sid: str, as_json: bool) -> None:
     """Explain why SERVICE moved to another node last."""
-    _ask(lambda explainer: explainer.moved(sid), places, as_json)
+    _print(open_cluster().why().moved(sid), as_json)
 
 
 @why.command(short_help="Explain what a service or the cluster waits for.")
 @click.argument("sid", metavar="[SERVICE]", default="", shell_complete=complete_service)
-@places_option
 @json_option
-def waiting(sid: str, places: tuple[Path, ...], as_json: bool) -> None:
-    """Explain what SERVICE, or the whole cluster, waits for now; with --trace, at the end of the traces."""
-    _ask(lambda explainer: explainer.waiting(sid), places, as_json)
+def waiting(sid: str, as_json: bool) -> None:
+    """Explain what SERVICE, or the whole cluster, waits for now."""
+    _print(open_cluster().why().waiting(sid), as_json)
 
 
 def _format_answer(answer: Answer) -> Iterator[str]:
-    from hacore.admin.explain.failures import ASSUMPTIONS
-
     yield click.style(fill(answer.short, WIDTH), bold=True)
-    if answer.date:
-        yield f"When: {answer.date}"
-    if answer.detail:
-        yield fill(f"From the traces: {answer.detail}", WIDTH)
-    if answer.first:
-        yield f"What failed first, {_format_offset(answer.first.at - answer.at)}: {ASSUMPTIONS[answer.first.kind]}"
-    for sentence in answer.then:
-        yield fill(f"{sentence.at - answer.at:+z9.2f} s  {sentence.text}", WIDTH, subsequent_indent=INDENT)
-        yield from (INDENT + click.style(place, dim=True) for place in _group_lines(sentence.lines))
+    yield f"When: {answer.date}"
+    for step in answer.then:
+        yield fill(f"{step.at - answer.at:+z9.2f} s  {step.text}", WIDTH, subsequent_indent=INDENT)
     yield from (fill(f"Missing evidence: {text}.", WIDTH) for text in answer.missing)
-
-
-def _group_lines(lines: tuple[str, ...]) -> list[str]:
-    """Group places by file: FILE:NUMBER,NUMBER."""
-    by_file: dict[str, list[str]] = {}
-    for line in lines:
-        path, _, number = line.rpartition(":")
-        by_file.setdefault(path, []).append(number)
-    return [f"{path}:{','.join(numbers)}" for path, numbers in by_file.items()]
-
-
-def _format_offset(seconds: float) -> str:
-    if abs(seconds) < MIN_SHOWN_S:
-        return "at that moment"
-    side = "before" if seconds < 0 else "after"
-    return f"{abs(seconds):.2f} s {side}"
 
 
 UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}

@@ -131,16 +131,6 @@ trace_option = click.option(
 )
 
 
-places_option = click.option(
-    "--trace",
-    "places",
-    multiple=True,
-    type=click.Path(exists=True, path_type=Path),
-    metavar="DIR",
-    help="A directory or file with traces; may be repeated. Default: the traces of -C DIR on this machine.",
-)
-
-
 def _require_tables(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
     if path:
         from model_check.checks.table_loader import load_tables

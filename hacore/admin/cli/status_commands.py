@@ -15,7 +15,7 @@ from msgspec import to_builtins
 from hacore.admin.api.node_queries import PeerStatus, ask_peers, get_outage_warning
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, diagnose_outage
 from hacore.admin.api.store_access import connect_store
-from hacore.admin.cli.options import json_option, needs_extra, open_listener, places_option
+from hacore.admin.cli.options import json_option, needs_extra, open_listener
 from hacore.admin.cli.output import format_columns, print_json
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.conditions import Condition, format_age
@@ -347,8 +347,7 @@ def _report(problem: str) -> None:
 
 WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
 
-The page shows nodes and services, recent events with their explanations, the state machines, failovers and
-counterexamples step by step, and the timing. Events and explanations come from the traces on this machine.
+The page shows nodes and services, what they wait for, and the recent history.
 
 By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
 docs/web.md.
@@ -358,8 +357,6 @@ Examples:
   hacore web                                    http://127.0.0.1:9652/
   hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key --password-file web-password
   hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
-  hacore web --trace traces                     with the traces of all nodes, copied to this machine
-  hacore protocol check --quick --tables mine.json --json > check.json; hacore web --check check.json
 """
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -379,8 +376,6 @@ FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     help="Answer only this proxy, which provides TLS and authentication; may be repeated.",
 )
 @click.option("--host", "hosts", multiple=True, metavar="NAME", help="Also accept this host name; may be repeated.")
-@places_option
-@click.option("--check", type=FILE, help="Play the counterexamples in this output of `hacore protocol check --json`.")
 @click.pass_obj
 def web(
     directory: Path,
@@ -391,20 +386,15 @@ def web(
     password_file: Path | None,
     proxies: tuple[IPv4Network | IPv6Network, ...],
     hosts: tuple[str, ...],
-    places: tuple[Path, ...],
-    check: Path | None,
 ) -> None:
-    from hacore.admin.api.status_reader import ClusterMonitor
     from hacore.admin.web import Access, read_password
-    from hacore.admin.web.playback import read_counterexamples
 
     with needs_extra("web"):
         from hacore.admin.web.status_page import PageData, create_server
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
-    data = PageData(ClusterMonitor(directory), places, read_counterexamples(check) if check else [])
-    server = create_server(data, access, cert, key)
+    server = create_server(PageData(directory), access, cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
         host, port, *_ = listener.getsockname()
         if not ip_address(host).is_loopback and not access.can_leave_loopback:

@@ -341,21 +341,6 @@ class Table:
                 yield f"row {row.id} has an effect, yet {read[0]} was merely read: decide on it in a separate row"
 
 
-@dataclass(frozen=True, slots=True)
-class Machine:
-    """One instance of a table, in one state."""
-
-    table: str
-    name: str
-    """Unique within the table: a node, a service, or a field of the model."""
-    state: str
-    node: str = ""
-
-    @property
-    def key(self) -> tuple[str, str]:
-        return self.table, self.name
-
-
 # ----------------------------------------------------------------------------------------------- decision trees
 #
 # The rows of a state use the same facts again and again, which is slow where thousands of records take a step at a

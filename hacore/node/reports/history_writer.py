@@ -1,32 +1,25 @@
-"""Record what has happened, for later: a daemon's entries in the history, and the node's traces after an incident.
+"""Record a daemon's entries in the history.
 
-The daemon waits for neither, and does not fail for them. Entries wait in memory while the store is unavailable, so they
-are lost if the process ends meanwhile. Traces are copied because they are rotated within hours.
+The daemon does not wait for that, and does not fail for it. Entries wait in memory while the store is unavailable, so
+they are lost if the process ends meanwhile.
 """
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import Callable, Iterable
 from typing import Any
 
-from hacore.core.documents.schema import STATUS, DocumentError, status_summary_of
 from hacore.core.errors import StoreUnavailableError
-from hacore.core.protocol.requests import EmitEvent, Request, Snapshot
+from hacore.core.protocol.requests import Request
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.tasks import MAX_QUEUED, BackgroundTask, Task
+from hacore.linux.tasks import MAX_QUEUED, Task
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
 from hacore.node.history.history_store import append
-from hacore.node.history.observer import OUTAGE_EVENTS, DaemonObserver
+from hacore.node.history.observer import DaemonObserver
 from hacore.node.stores import Store
-from hacore.node.trace import incident_files
 
 MAX_PENDING = 1000
 """How many entries wait for the store, per document. Further ones replace the oldest."""
@@ -118,46 +111,3 @@ class HistoryWriter:
         if (text := repr(problem)) != self._last_problem:
             self._last_problem = text
             self._warn(f"cannot record the history: {text}; the daemon continues")
-
-
-ABSENT_STATES = frozenset({"unknown", "fence"})
-
-
-class IncidentKeeper:
-    """Copies a node's traces when ``delay_s`` have passed since an incident, so that they show its end, too.
-
-    An incident is an outage of this node's LRM, or the loss of any node. A lost node copies its traces when it is back.
-    """
-
-    def __init__(self, node: str, own_trace: Path, delay_s: float) -> None:
-        self._home, self._delay_s = own_trace.parents[1], delay_s
-        # A new node is unknown at first, but was not lost.
-        self._states: Mapping[str, str] = {node: "online"} if os.access(own_trace, os.F_OK) else {}
-        self._revision = 0
-        self._is_due = False
-        self._copier = BackgroundTask(self._copy, "incident")
-
-    def observe(self, request: Request[Any], answer: object) -> None:
-        """Schedule a copy if the request shows an incident. Never waits, and raises nothing."""
-        if isinstance(request, EmitEvent) and request.event in OUTAGE_EVENTS:
-            self._schedule_copy()
-        elif isinstance(answer, Snapshot) and answer[STATUS].revision != self._revision:
-            self._revision, before = answer[STATUS].revision, self._states
-            with suppress(DocumentError):
-                self._states = status_summary_of(answer).nodes
-            lost = (node for node, state in self._states.items() if state in ABSENT_STATES)
-            if any(before.get(node, "unknown") not in ABSENT_STATES for node in lost):
-                self._schedule_copy()
-
-    def _schedule_copy(self) -> None:
-        self._is_due = True
-        self._copier.start()
-
-    def _copy(self) -> None:
-        """Copy the traces after the delay, and again if another incident has happened meanwhile."""
-        # A process of its own accesses the disk: see hacore.node.trace.trace_file.
-        while self._is_due:
-            self._is_due = False
-            time.sleep(self._delay_s)
-            command = [sys.executable, "-I", "-S", incident_files.__file__, str(self._home), str(time_of_day_s())]
-            subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)

@@ -23,7 +23,7 @@ from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
 from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import Lock
-from hacore.core.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Read, Snapshot
+from hacore.core.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Snapshot
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.own_process import own_command
 from hacore.linux.tasks import BackgroundTask, TaskRunner
@@ -65,9 +65,8 @@ class CrmHost(DaemonHost[Crm]):
             CollectPowerOutcomes: self.fencing.collect_outcomes,
         }
 
-    def observe_documents(self, request: Read, snapshot: Snapshot) -> None:
+    def observe_documents(self, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
-        self.incidents.observe(request, snapshot)
         self.fencing.monitor_devices(self.daemon.node, snapshot)
         if self.timing_watch:
             self.timing_watch.observe(snapshot)

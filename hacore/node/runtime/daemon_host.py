@@ -44,7 +44,7 @@ from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.node.config.machine import load_config, open_store, state_path
 from hacore.node.history.event_types import WARNING
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.reports.history_writer import HistoryWriter, IncidentKeeper
+from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
 from hacore.node.runtime.joining import NodeStore, identify_machine
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
@@ -141,10 +141,7 @@ class DaemonHost(ABC, Generic[D]):
         self.background = BackgroundWriter()
         self.notifier = Notifier(self.config.notify, daemon.node, daemon.name)
         self.log = Log(daemon.name, self.background)
-        trace_path = self.home / "trace" / f"{daemon.name}.jsonl"
-        delay_s = 2 * daemon.timing.failover_with_master_s
-        self.incidents = IncidentKeeper(daemon.node, trace_path, delay_s)  # before the trace exists on a new node
-        self.trace = Trace(trace_path, daemon.node, daemon.name)
+        self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
         self.history = HistoryWriter(observer, self.connect_as_operator, self.warn)
         self.handlers: Handlers = {
@@ -158,7 +155,7 @@ class DaemonHost(ABC, Generic[D]):
         }
 
     @abstractmethod
-    def observe_documents(self, request: Read, snapshot: Snapshot, /) -> None:
+    def observe_documents(self, snapshot: Snapshot) -> None:
         """Pass documents that the daemon has read to the parts that follow them. This must not wait."""
 
     def run_round(self) -> Sleep | None:
@@ -226,7 +223,6 @@ class DaemonHost(ABC, Generic[D]):
         self.log.log_event(event)
         self.notifier.notify(event)
         self.history.observe(event, None)
-        self.incidents.observe(event, None)
 
     def warn(self, message: str) -> None:
         """Log a problem of the host that is no event, without waiting."""
@@ -240,7 +236,7 @@ class DaemonHost(ABC, Generic[D]):
     def _read(self, request: Read) -> Snapshot | Unavailable:
         answer = self._call_store(partial(self.store.read, request.prefixes))
         if isinstance(answer, Snapshot):
-            self.observe_documents(request, answer)
+            self.observe_documents(answer)
             self.history.observe(request, answer)
         return answer
 

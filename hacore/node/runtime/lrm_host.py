@@ -21,7 +21,6 @@ from hacore.core.protocol.requests import (
     ListStarted,
     OpenWatchdog,
     Outcome,
-    Read,
     ResumeWatchdog,
     RowsDecided,
     RunCheck,
@@ -109,7 +108,7 @@ class LrmHost(DaemonHost[Lrm]):
             hanging.append(STATE_DISK)
         return (*self.workers.collect_outcomes(request), *(Outcome("", subject, HANG_NOTICE) for subject in hanging))
 
-    def observe_documents(self, _request: Read, snapshot: Snapshot) -> None:
+    def observe_documents(self, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
 
     def run_round(self) -> Sleep | None:

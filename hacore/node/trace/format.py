@@ -13,8 +13,8 @@ also have ``worker`` (the service) and ``request_id``. In addition, each line ha
 ``request``  a request: its kind, its fields, and its ``answer``. Fields that the request omits from its ``repr`` may be
              secret, and are omitted here as well
 
-Real daemons shorten their lines in two ways, which the reader reverses: jobs and outcomes lack the fields that have
-their default values, and lines with documents contain only the changes, see :class:`LineSeries`.
+Real daemons shorten their lines in two ways, which the lab's reader reverses: jobs and outcomes lack the fields that
+have their default values, and lines with documents contain only the changes, see :class:`LineSeries`.
 """
 
 from __future__ import annotations
@@ -31,36 +31,21 @@ from hacore.core.documents.redaction import EncodedValue, hide_job_fields, hide_
 from hacore.core.protocol.catalog import TABLES, digest
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
-    Accepted,
     CloseHardware,
-    Committed,
-    Conflict,
     EmitEvent,
     Job,
-    LeaseMessage,
     Message,
-    Observation,
     OpenHardware,
     Outcome,
-    PowerOutcome,
-    Refused,
     Reply,
     Request,
     RowFired,
-    ServiceFacts,
     ShortenTimeout,
-    Snapshot,
-    Unavailable,
 )
 
-ANSWER_KINDS = {
-    kind.__name__: kind
-    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable)
-}
-"""Kinds of answers that are written with the kind's name."""
+HARDWARE_EVENTS_FILE = "events.jsonl"
+"""The log of a local cluster's emulated hardware: watchdog resets, and nodes that were switched on or off."""
 UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "dict"})
-ROUNDING_S = 2e-6
-"""By how much rounding may change the difference of two recorded times."""
 
 
 @cache
@@ -74,16 +59,6 @@ def process_start(boot: str, timing: Timing, instance: str = "") -> dict[str, An
     """Return the fields of a process's first line."""
     about = {"boot": boot, "version": __version__, "tables": own_tables_digest(), "timing": timing.settings()}
     return {"begin": {**about, "instance": instance} if instance else about}
-
-
-def recorded_timing(begin: dict[str, Any]) -> Timing:
-    """Return the timing that :func:`process_start` has recorded."""
-    return Timing(**begin["timing"])
-
-
-def as_recorded(value: object) -> Any:
-    """Return a value as a reader of the trace gets it: with lists and dictionaries in place of other containers."""
-    return msgspec.json.decode(msgspec.json.encode(value))
 
 
 def request_line(request: Request[Any], answer: object) -> dict[str, Any]:
@@ -128,30 +103,6 @@ def _public_fields(kind: type[Any]) -> tuple[str, ...]:
     return tuple(each.name for each in fields(kind) if each.repr)
 
 
-_ANSWER_TYPES: dict[str, Any] = {
-    "CollectAgreements": tuple[LeaseMessage, ...],
-    "CollectLeaseRequests": tuple[LeaseMessage, ...],
-    "CollectOutcomes": tuple[Outcome, ...],
-    "CollectPowerOutcomes": tuple[PowerOutcome, ...],
-    "DescribeServices": dict[str, ServiceFacts],
-    "FindResetReasons": tuple[str, ...],
-    "FindServices": tuple[Outcome, ...],
-    "FindCopies": tuple[Outcome, ...],
-    "PendingSignals": frozenset[str],
-}
-
-
-def decode_answer(kind: str, raw: Any) -> Any:
-    """Decode the recorded answer to a request of this kind. Raises ValidationError."""
-    if kind in _ANSWER_TYPES:
-        return msgspec.convert(raw, _ANSWER_TYPES[kind])
-    if isinstance(raw, dict) and len(raw) == 1:
-        ((name, value),) = raw.items()
-        if name in ANSWER_KINDS:
-            return msgspec.convert(value, ANSWER_KINDS[name])
-    return raw
-
-
 # ------------------------------------------------------------------------------------------------- default values
 
 
@@ -162,12 +113,8 @@ def _find_defaults(kind: type[Any]) -> dict[str, Any]:
     }
 
 
-_DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (Job, Outcome)}
-_RECORDED_DEFAULTS = {
-    kind: as_recorded({name: value for name, value in defaults.items() if value is not MISSING})
-    for kind, defaults in _DEFAULTS.items()
-}
-_FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
+DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (Job, Outcome)}
+FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
     "CollectOutcomes": {"answer": Outcome},
     "FindCopies": {"jobs": Job, "own": Job, "answer": Outcome},
     "FindResetReasons": {"jobs": Job},
@@ -181,7 +128,7 @@ _FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
 
 def make_short_line(request: Request[Any], answer: object) -> dict[str, Any]:
     """Return :func:`request_line` without the request's secrets, and without the defaults of jobs and outcomes."""
-    names = _FIELDS_WITH_DEFAULTS.get(type(request).__name__)
+    names = FIELDS_WITH_DEFAULTS.get(type(request).__name__)
     if names is None:
         return request_line(hide_request(request), answer)
     line = request_line(request, answer)  # hide_request would copy each job, which takes longer than all the rest
@@ -193,23 +140,10 @@ def _shorten(value: object) -> object:
         return [_shorten(item) for item in value]
     kept = {
         name: item
-        for name, default in _DEFAULTS[type(value)].items()
+        for name, default in DEFAULTS[type(value)].items()
         if (item := getattr(value, name)) is not default and (item != default or type(item) is not type(default))
     }
     return hide_job_fields(kept) if isinstance(value, Job) else kept
-
-
-def restore_defaults(line: dict[str, Any]) -> None:
-    """Add the defaults that :func:`make_short_line` omits to a decoded line, which may be malformed."""
-    for name, kind in _FIELDS_WITH_DEFAULTS.get(str(line.get("request")), {}).items():
-        if name in line:
-            line[name] = _with_defaults(line[name], kind)
-
-
-def _with_defaults(value: object, kind: type) -> object:
-    if isinstance(value, list):
-        return [_with_defaults(item, kind) for item in value]
-    return _RECORDED_DEFAULTS[kind] | value if isinstance(value, dict) else value
 
 
 # ---------------------------------------------------------------------------------------------------------- deltas
@@ -219,8 +153,7 @@ _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class LineSeries:
-    """Writes lines as deltas against the previous line of the same series, or expands such lines. One instance does
-    only one of the two.
+    """Writes lines as deltas against the previous line of the same series.
 
     Each line of a series has its name in ``series``. The first one is whole. In place of their content, the others
     have ``base``, the CRC-32 of the previous line's text, and ``delta``, which has for each key that has changed:
@@ -245,26 +178,6 @@ class LineSeries:
         text = _encode(line)
         self._bases[head["series"]] = zlib.crc32(text), content
         return text
-
-    def expand(self, text: bytes, line: dict[str, Any]) -> dict[str, Any]:
-        """Return the whole line for a text and its decoded form. Lines share their unchanged parts.
-
-        The result still has its ``delta`` if that is malformed, or if the base is missing or damaged.
-        """
-        if "series" not in line:
-            return line
-        series = str(line["series"])
-        checksum, base = self._bases.pop(series, (None, {}))
-        whole = {key: value for key, value in line.items() if key not in {"series", "base", "delta"}}
-        if "delta" in line:
-            if checksum is None or line.get("base") != checksum:
-                return line
-            try:
-                whole |= _apply_delta({key: value for key, value in base.items() if key not in whole}, line["delta"])
-            except (KeyError, TypeError, OverflowError):
-                return line
-        self._bases[series] = zlib.crc32(text), whole
-        return whole
 
 
 def _split_object(value: EncodedValue) -> dict[str, Any] | None:
@@ -292,26 +205,3 @@ def _find_delta(before: EncodedValue, after: EncodedValue) -> dict[str, Any] | N
             if inner != {}:
                 delta[key] = inner or [value]
     return delta
-
-
-def _apply_delta(base: object, delta: object) -> dict[str, Any]:
-    """Return a changed copy of an object. Raises KeyError, TypeError or OverflowError if the delta does not fit."""
-    if not isinstance(base, dict) or not isinstance(delta, dict):
-        raise TypeError("a delta and its base must be objects")
-    result, added = dict(base), []
-    for key, change in delta.items():
-        match change:
-            case []:
-                del result[key]
-            case [value] if key in base:
-                result[key] = value
-            case [value, position] if key not in base:
-                added.append((position, key, value))
-            case _:
-                result[key] = _apply_delta(base[key], change)
-    if not added:
-        return result
-    items = list(result.items())
-    for position, key, value in added:
-        items.insert(position, (key, value))
-    return dict(items)

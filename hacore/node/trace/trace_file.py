@@ -62,9 +62,9 @@ def log_once(message: str) -> None:
 
 
 def open_file(path: str) -> int:
-    """Open the file for appending; its group may read it, which serves the status page."""
+    """Open the file for appending."""
     os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-    return os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
+    return os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
 def open_after_predecessor(path: str) -> int:

@@ -17,9 +17,10 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import product
 from typing import Any, TypeVar
 
-from hacore.admin.explain.cluster_view import ClusterView, list_state_samples
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import OFFLINE_STATES, Condition, Subject, WarningCode, find_conditions
 from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.wording import describe_entry
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, describe_defects, read_current
 from hacore.core.documents.rules import (
@@ -286,7 +287,7 @@ class OperationChecker:
                 yield f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
             if service.running and service.members:
                 yield from self._find_untrue_members(view, sid)
-            answer = explain_waiting(view, ClusterHistory(), sid, None).short
+            answer = explain_waiting(view, ClusterHistory(), sid).short
             if not self._is_true_answer(sid, answer):
                 yield f"`why waiting` answers '{answer}', but {sid} runs on {nodes}"
         for metric, labels, value in list_state_samples(view.nodes, view.services):

@@ -4,15 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.explain.pending import explain_pending
-from hacore.admin.explain.timeline import Timeline
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.pending import explain_waiting
 from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
 from hacore.core.manager.dry_run import find_shortages
 from hacore.core.protocol.requests import Snapshot
-from hacore.node.trace.reader import merge_traces
+from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
@@ -66,14 +67,19 @@ def test_cluster_shutdown_does_not_wait_for_a_guest_that_fits_nowhere() -> None:
 
 
 @untraced
-def test_failover_waits_until_the_node_returns_and_the_traces_explain_why() -> None:
+def test_failover_waits_until_the_node_returns_and_the_wait_is_explained() -> None:
     cluster = FullCluster(is_traced=True)
     cluster.sim.power_off("n1", "power")
     cluster.wait_until(60, lambda: cluster.operator.service_state("vm:1") == "recovery")
     cluster.assert_never(3, lambda: bool(cluster.operator.find_nodes("vm:1")))
     assert cluster.traces
     merged = merge_traces(cluster.traces)
-    assert SHORTAGE in explain_pending(Timeline.of(cluster.traces, merged), "vm:1").short
+    assert (
+        SHORTAGE
+        in explain_waiting(
+            ClusterView(Snapshot(cluster.sim.store.documents, cluster.sim.store.revision), 0), ClusterHistory(), "vm:1"
+        ).short
+    )
     assert check_merged(cluster.traces, merged).problems == ()
     cluster.sim.boot("n1")
     cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n1"])

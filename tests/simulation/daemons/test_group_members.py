@@ -5,12 +5,12 @@ import pytest
 from hacore.core.documents.schema import RULES, Resource
 from hacore.core.evidence.detached_parts import PartRoles
 from hacore.core.operations import jobs
-from hacore.node.trace.reader import merge_traces
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.state_checker import ViolationError
 from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.test_health import GROUP, PATIENT_CHECK, SID, TracedCluster
 
 ADDRESS, DISK, SERVER = GROUP_PARTS

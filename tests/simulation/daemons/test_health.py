@@ -13,12 +13,12 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import ClusterHistory
-from hacore.node.trace.reader import merge_traces
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -133,7 +133,7 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.operator.configure("ct:3", Resource("n3"))
     cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
     assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
-    answer = explain_waiting(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2", None)
+    answer = explain_waiting(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2")
     assert "has not passed its health check yet: timed out" in answer.short
     cluster.operator.request("ct:2", "stopped")
     cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")

@@ -7,8 +7,8 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.admin.explain.cluster_view import list_state_samples
 from hacore.admin.explain.conditions import WarningCode, find_conditions
+from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.daemons.base import Evaluators
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm

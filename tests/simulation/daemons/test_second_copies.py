@@ -9,13 +9,13 @@ from hacore.core.documents.node_reports import COPIES_REPORT
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
-from hacore.node.trace.reader import merge_traces
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
 from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
 from hacore_lab.trace_check.conformance import check_steps
+from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.node.trace.reader import read_traces
 from hacore_lab.sim.coverage import (
     FAULT_SEEDS,
     SCENARIO_DIR,
@@ -21,6 +20,7 @@ from hacore_lab.sim.coverage import (
     seed_runs,
     simulated_coverage,
 )
+from hacore_lab.trace_check.reader import read_traces
 from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 from model_check.report.html_page import as_html
 from tests.simulation.trace.forgeries import TraceLine, write

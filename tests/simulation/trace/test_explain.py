@@ -4,27 +4,25 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
-from shutil import copytree
-from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
 
+from hacore import Cluster
 from hacore.admin.cli import main
-from hacore.admin.explain.pending import explain_pending
-from hacore.admin.explain.timeline import Timeline
-from hacore.admin.explain.trace_evidence import NotInTraceError
-from hacore.admin.explain.why import Answer, Question, explain_traced, find_in_traces
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.why import Answer
 from hacore.core.documents.rules import parse_rules
 from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump
+from hacore.core.errors import NotFoundError
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED, SINGLE_OWNER
-from hacore.node.trace.reader import Traces, merge_traces, read_traces
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import write_traces
+from tests.simulation.recorded_history import record_history
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -32,26 +30,24 @@ SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
 Action = Callable[[Simulator], None]
 
 
-def simulate(directory: Path, action: Action, seconds: float = 25.0) -> Timeline:
-    """Return the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
+def simulate(directory: Path, action: Action, seconds: float = 25.0) -> Simulator:
+    """Record the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
     sim = Simulator(1)
-    with write_traces(sim, directory):
+    with record_history(sim, directory):
         sim.start_cluster(SERVICES, if_isolated="kill")
         sim.run(8.0)
         action(sim)
         sim.run(seconds)
-    traces = read_traces([directory])
-    return Timeline.of(traces, merge_traces(traces))
+    return sim
 
 
-def ask(timeline: Timeline, question: Question, subject: str) -> Answer:
-    """Return the answer from traces alone."""
-    return explain_traced(timeline, find_in_traces(timeline, question, subject))
-
-
-def summarise(answer: Answer) -> str:
-    """Return the paragraphs that precede the steps."""
-    return f"{answer.short} {answer.detail}"
+def ask(directory: Path, question: str) -> Answer:
+    """Return the answer to the words after ``hacore why``."""
+    method, subject = question.split()
+    with Cluster.open(directory) as cluster:
+        answer: Answer = getattr(cluster.why(), method)(subject)
+    assert [step.at for step in answer.then] == sorted(step.at for step in answer.then)
+    return answer
 
 
 def give_command(text: str) -> Action:
@@ -75,33 +71,9 @@ def kill(kind: str) -> Action:
     return lambda sim: sim.kill(sim.nodes["n2"].daemons[kind])
 
 
-def kill_multiplexer(sim: Simulator) -> None:
-    """Kill the multiplexer and the node's main process, so that the next one has no clients to continue with."""
-    sim.nodes["n2"].saved_deadlines.clear()
-    sim.disturb(sim.nodes["n2"], 0.0)
-    kill("mux")(sim)
-
-
 def cut_all(sim: Simulator) -> None:
     for name in sim.nodes:
         sim.cut(name)
-
-
-def lose_writes(sim: Simulator) -> None:
-    """Make the store answer reads, but no transactions."""
-    sim.defer_write = lambda _, __: lambda _: None
-
-
-def speed_up_clock(sim: Simulator) -> None:
-    """Make the clock of the master's node three times too fast, so that all other nodes seem to be late."""
-    sim.checker.disabled_properties = frozenset({FENCE_BEFORE_RECOVER, SINGLE_OWNER, SERVICES_GUARDED})
-    node = sim.nodes[Operator(sim).find_master()]
-    node.clock_offset_s += (node.clock_rate - 3.3) * sim.now
-    node.clock_rate = 3.3
-
-
-def slow_down_store(sim: Simulator) -> None:
-    sim.latency_s = 0.2
 
 
 def lose_store(*names: str, seconds: float = 60.0) -> Action:
@@ -128,13 +100,6 @@ def damage(key: str) -> Action:
     return lambda sim: sim.write(key, {"owner": 7} if key == agent_lock_key("n2") else "damaged")
 
 
-def kill_lrm_without_resources(sim: Simulator) -> None:
-    """Kill the LRM while its successor cannot read which services it guards, so that a reset is necessary."""
-    damage(RESOURCES)(sim)
-    sim.disturb(sim.nodes["n2"], 9.0)
-    kill("lrm")(sim)
-
-
 def resist_kills(sim: Simulator) -> None:
     sim.services.stuck.add("vm:2")
 
@@ -159,99 +124,40 @@ def kill_lrm_for_long(sim: Simulator) -> None:
 
 # ------------------------------------------------------------------------------------------------------- fencing
 
-FENCING_CASES: dict[str, tuple[Action, str, str]] = {
-    "cut off": (lambda sim: sim.cut("n2"), "store", "the store did not answer n2: "),
-    "no quorum": (combine(cut_all, resist_kills), "quorum", "the store answered no node: on n2, "),
-    "no writes": (combine(lose_writes, isolate_peers, resist_kills), "quorum", "writes failed within"),
-    "slow store": (
-        combine(slow_down_store, isolate_peers, resist_kills),
-        "latency",
-        "the store answered n2 late or not at all: ",
-    ),
-    "wrong clock": (speed_up_clock, "clock", "the clock of n3 ran too fast: it measured "),
-    "pause": (pause("lrm", seconds=5.9), "pause", "the LRM of n2 was paused: it did nothing for 5."),
-    "stopped LRM": (pause("lrm"), "silent", "the LRM of n2 stopped responding"),
-    "stopped machine": (pause("lrm", "crm", "mux"), "silent", "all daemons of n2 stopped responding at once"),
-    "stopped multiplexer": (pause("mux"), "multiplexer", "the multiplexer of n2 stopped feeding the watchdog"),
-    "killed multiplexer": (kill_multiplexer, "killed", "the multiplexer of n2 was killed or crashed"),
-    "killed LRM": (kill_lrm_for_long, "killed", "the LRM of n2 was killed or crashed, and restarted"),
-    "power": (lambda sim: sim.power_off("n2", "power"), "power", "n2 lost its power"),
-    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "shutdown", "n2 was shut down cleanly"),
-    "command": (give_command("fence n2"), "operator", "an operator requested that n2 be fenced"),
+FENCING_CASES: dict[str, tuple[Action, str]] = {
+    "cut off": (lambda sim: sim.cut("n2"), "after it stopped responding. The LRM of n2 killed vm:2"),
+    "power": (lambda sim: sim.power_off("n2", "power"), "after it stopped responding."),
+    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "after it was shut down."),
+    "command": (give_command("fence n2"), "because an operator requested it."),
 }
-"""The action, the kind of the first failure, and a part of its description."""
-FENCED_BY_MASTER = {"cut off", "power", "shutdown", "command"}
-"""In these cases a master fences the node. In the others, the node is back before that."""
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("case", FENCING_CASES)
 def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
-    action, kind, text = FENCING_CASES[case]
-    answer = ask(simulate(tmp_path, action), Question.FENCED, "n2")
-    assert answer.first is not None
-    assert (answer.first.kind, text in answer.first.text) == (kind, True), answer.first
-    assert answer.first.text in answer.detail
-    assert answer.first.at <= answer.at + 0.1
-    assert_lines_exist(answer)
-    texts = [sentence.text for sentence in answer.then]
-    if case == "cut off":
-        assert not any("the clock of" in text for text in texts), "all clocks drift, but no more than allowed"
-    if case in FENCED_BY_MASTER:
-        before = "unknown" if case == "shutdown" else "online"  # a node that has departed is offline at once
-        assert sum(f"changed n2 from {before}" in text for text in texts) == 1, texts
-        assert any("took the lock of n2 for fencing" in text for text in texts), texts
-        assert any("vm:2 from fence to recovery to started" in text for text in texts), texts
-    elif kind != "clock":
-        assert "the watchdog reset n2: everything on it ended" in texts
-
-
-def assert_lines_exist(answer: Answer) -> None:
-    """Assert that every named trace line exists, and that the sentences are in order."""
-    read_lines = cache(lambda path: Path(path).read_bytes().splitlines())
-    for sentence in answer.then:
-        for place in sentence.lines:
-            path, _, number = place.rpartition(":")
-            assert json.loads(read_lines(path)[int(number) - 1]), place
-    assert [sentence.at for sentence in answer.then] == sorted(sentence.at for sentence in answer.then)
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize(
-    ("action", "text"),
-    [
-        (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
-        (combine(cut_all, kill("lrm")), "could not read from the store which services it had to kill"),
-        (combine(cut_all, share_storage), "a kill was not enough: vm:2 may have pending writes"),
-        (kill_lrm_for_long, "did not pass the deadline on"),
-    ],
-)
-def test_reset_that_was_not_avoided_is_explained(action: Action, text: str, tmp_path: Path) -> None:
-    answer = ask(simulate(tmp_path, action, 8.0), Question.FENCED, "n2")
-    assert answer.detail.startswith("its watchdog reset it")
-    assert text in " ".join(step.text for step in answer.then) + answer.detail
+    action, text = FENCING_CASES[case]
+    simulate(tmp_path, action)
+    answer = ask(tmp_path, "fenced n2")
+    assert answer.short.startswith(f"n2 was fenced, {text}")
+    texts = [step.text for step in answer.then]
+    before = "unknown" if case == "shutdown" else "online"  # a node that has departed is offline at once
+    assert sum(f"changed n2 from {before}" in text for text in texts) == 1, texts
+    assert any("vm:2 from fence to recovery to started" in text for text in texts), texts
 
 
 # ------------------------------------------------------------------------------------------------------- outages
 
 STORE_DOWN = lose_store("n1", "n2", "n3")
-KEPT, KILLED = "n2 kept its services, and renewed its lock again", "n2 stayed up without a reset"
+KEPT, KILLED = "n2 kept its services, and renewed its lock again", "n2 gave up its services, and needed no reset"
 OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     "survived": (lose_store("n1", "n2", "n3", seconds=6.0), 9.0, KEPT, "n1, n2 and n3 extended the lease of n2"),
-    "ongoing": (STORE_DOWN, 6.0, "n2 has not renewed its lock for", "the store answered no node"),
+    "ongoing": (STORE_DOWN, 6.0, "n2 did not renew its lock in time", "extended the lease of n2"),
     "resumed": (kill("lrm"), 5.0, KEPT, "the LRM of n2 resumed"),
-    "marked": (give_command("fence n2"), 7.0, "n2 was reset", "give up vm:2 (the master had marked n2 for fencing)"),
-    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "did not reach n3"),
-    "reply lost": (
-        *(combine(STORE_DOWN, lambda sim: sim.nodes["n1"].unreachable_peers.add("n2")), 5.0, KILLED),
-        "the agreement of n1 did not arrive in time",
-    ),
-    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "n1 was not running"),
-    "refused": (lose_store("n2"), 27.0, KILLED, "refused to extend the lease after isolation_s"),
-    "invalid document": (kill_lrm_without_resources, 9.0, "n2 was reset", "the document resources was invalid"),
-    "invalid lock": (damage(agent_lock_key("n2")), 6.0, "n2 ", "was invalid (it names no owner)"),
-    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 was reset", "vm:2 may have pending writes"),
-    "reset": (combine(cut_all, resist_kills), 7.0, "n2 was reset", "could not verify the end of vm:2"),
+    "marked": (give_command("fence n2"), 7.0, "n2 needed a reset", "(the master had marked n2 for fencing)"),
+    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "n1 and n3 did not extend its lease"),
+    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "n1 did not extend"),
+    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 needed a reset", "vm:2 may have pending writes"),
+    "reset": (combine(cut_all, resist_kills), 7.0, "n2 needed a reset", "could not verify the end of vm:2"),
 }
 
 
@@ -259,16 +165,10 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
 @pytest.mark.parametrize("case", OUTAGE_CASES)
 def test_outage_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, result, text = OUTAGE_CASES[case]
-    answer = ask(simulate(tmp_path, action, seconds), Question.OUTAGE, "n2")
-    assert answer.detail.startswith(result)
-    assert text in summarise(answer)
-    assert_lines_exist(answer)
-
-
-def test_outage_is_explained_from_the_traces_of_one_machine(tmp_path: Path) -> None:
-    simulate(tmp_path, lose_store("n2"), 25.0)
-    assert "its trace is not here" in run_why("outage", "n2", "--json", "--trace", tmp_path / "nodes/n2").output
-    assert "n1 has extended the lease of n2" in run_why("waiting", "--json", "--trace", tmp_path / "nodes/n1").output
+    simulate(tmp_path, action, seconds)
+    answer = ask(tmp_path, "outage n2")
+    assert answer.short.startswith(result)
+    assert text in answer.short
 
 
 # --------------------------------------------------------------------------------------------------------- moves
@@ -293,27 +193,28 @@ def restrict_while_disarmed(sim: Simulator) -> None:
 
 
 MOVE_CASES: dict[str, tuple[Action, str, str]] = {
-    "power": (lambda sim: sim.power_off("n2", "power"), "vm:2", "It was down for "),
-    "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, because the store did not answer n2"),
-    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, because n2 was shut down"),
+    "power": (lambda sim: sim.power_off("n2", "power"), "vm:2", "It ran again "),
+    "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, after it stopped responding"),
+    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, after it was shut down"),
     "command": (give_command("migrate vm:1 n3"), "vm:1", "an operator requested it"),
     "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was in maintenance"),
     "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "rule only: vm:2 on n3=1 only."),
     "rule, after a disarm": (restrict_while_disarmed, "vm:2", "to n3: rule only: vm:2 on n3=1 only."),
     "failed start": (fail_start, "vm:2", "its start failed on n2"),
 }
+COLD_MOVES = {"power", "fence", "shutdown"}
+"""The moves that end with a start. The others are live, or their start fails."""
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("case", MOVE_CASES)
 def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
-    answer = ask(simulate(tmp_path, action), Question.MOVED, sid)
+    simulate(tmp_path, action)
+    answer = ask(tmp_path, f"moved {sid}")
     assert answer.short.startswith(f"{sid} moved from {SERVICES[sid]} to ")
-    assert text in summarise(answer)
-    assert any(sentence.text.startswith(f"{sid} runs on") for sentence in answer.then) == (case != "failed start")
-    assert (answer.first is None) == (case not in {"power", "fence", "shutdown"})
-    assert_lines_exist(answer)
+    assert text in answer.short
+    assert any(sentence.text.startswith(f"{sid} runs on") for sentence in answer.then) == (case in COLD_MOVES)
 
 
 def test_removal_is_not_a_move(tmp_path: Path) -> None:
@@ -321,8 +222,8 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
         give_command("migrate vm:1 n3")(sim)
         sim.schedule(15.0, lambda: sim.write(RESOURCES, {}))
 
-    history = simulate(tmp_path, migrate_and_remove, 20.0)
-    assert ask(history, Question.MOVED, "vm:1").short.startswith("vm:1 moved from n1 to n3: ")
+    simulate(tmp_path, migrate_and_remove, 20.0)
+    assert ask(tmp_path, "moved vm:1").short.startswith("vm:1 moved from n1 to n3: ")
 
 
 def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
@@ -330,9 +231,9 @@ def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
         give_command("enable-node-maintenance n2")(sim)
         sim.schedule(15.0, lambda: give_command("disable-node-maintenance n2")(sim))
 
-    answer = ask(simulate(tmp_path, maintain, 25.0), Question.MOVED, "vm:2")
+    simulate(tmp_path, maintain, 25.0)
+    answer = ask(tmp_path, "moved vm:2")
     assert answer.short == "vm:2 moved from n1 to n2: the maintenance of n2 ended, and vm:2 returns."
-    assert_lines_exist(answer)
 
 
 # -------------------------------------------------------------------------------------------------------- waiting
@@ -356,11 +257,6 @@ def lose_node_without_spare(sim: Simulator) -> None:
 def maintain_without_spare(sim: Simulator) -> None:
     restrict_nodes(sim, n2=0)
     give_command("enable-node-maintenance n2")(sim)
-
-
-def stop_all_crms(sim: Simulator) -> None:
-    for name in sim.nodes:
-        sim.disable_daemon(name, "crm")
 
 
 def lose_node_during_update(sim: Simulator) -> None:
@@ -387,145 +283,83 @@ def lose_listed_nodes(sim: Simulator) -> None:
     sim.schedule(13.0, lambda: sim.boot("n1"))
 
 
-PENDING_CASES: dict[str, tuple[Action, float, str, str, str]] = {
-    "nothing": (lambda _: None, 2.0, "", "the cluster waits for nothing.", ""),
+def ask_waiting(sim: Simulator, sid: str) -> str:
+    view = ClusterView(Snapshot(sim.store.documents, sim.store.revision), sim.now)
+    return explain_waiting(view, ClusterHistory(), sid).short
+
+
+PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
+    "nothing": (lambda _: None, 2.0, "", "the cluster waits for nothing."),
     "a fence": (
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        " s ago; n2 is being fenced ... vm:2 on n2: requested started, now in state fence",
-        "last seen online longer ago than the offline delay",
+        "n2 is being fenced ... vm:2 on n2: requested started, now in state fence",
     ),
-    "extensions": (lose_store("n2"), 6.0, "vm:2", "none fails over, while its peers extend its lease", ""),
-    "the last extension": (lose_store("n2"), 25.0, "vm:2", "allows no failover for another", "killed vm:2"),
-    "a listed node": (
-        lose_listed_nodes,
-        30.0,
-        "vm:2",
-        "lists no running node, only n2 and n3 ... fencing confirm n2",
-        "",
-    ),
+    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "lists no running node, only n2 and n3 ... fencing confirm n2"),
     "a place": (
-        lose_node_without_spare,
-        25.0,
-        "vm:2",
+        *(lose_node_without_spare, 25.0, "vm:2"),
         "in state recovery ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
-        "from fence to recovery",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, ""),
         "a strict rule does not allow vm:2 on n1, n3 ... the maintenance of n2 waits for vm:2 to leave",
-        "",
     ),
-    "an operator": (fail_stop, 30.0, "vm:2", "in state error", "stop failed: vm:2 on n2"),
-    "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop", "busy with vm:2 for 4."),
-    "an LRM": (
-        *(lambda sim: sim.schedule(0.8, lambda: sim.send_signal(sim.nodes["n2"], "lrm", "restart")), 2.2, "vm:2"),
-        "the LRM of n2 was stopped 1.",
-        "requests release for a restart",
-    ),
-    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "n2 lost its power ... hacore fencing confirm n2", ""),
+    "an operator": (fail_stop, 30.0, "vm:2", "in state error"),
+    "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop"),
+    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore fencing confirm n2"),
     "a reboot": (
         *(reboot_without_return, 20.0, "vm:2"),
-        "n2 was shut down cleanly ... vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",
-        "",
+        "vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",
     ),
-    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "the cluster is disarmed ... until `hacore arm`", ""),
-    "a master": (stop_all_crms, 20.0, "", "there is no master: all CRMs were stopped", ""),
-    "a master, after a power loss": (
-        combine(stop_all_crms, lambda sim: sim.schedule(3.0, lambda: sim.power_off("n2", "power"))),
-        *(8.0, "vm:2", "vm:2 on n2: ended with its node", "there is no master"),
+    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "the cluster is disarmed ... until `hacore arm`"),
+    "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid"),
+    "a backup": (
+        lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),
+        *(25.0, "vm:2", "vm:2 is left alone on n2 until"),
     ),
-    "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid", ""),
-    "the store": (cut_all, 3.0, "", "the store answered no node", "n3 is master, but has not renewed its lock"),
-    "writes": (lose_writes, 3.0, "", "the store answered no node", "writes failed"),
-    "one node's connection": (lambda sim: sim.cut("n2"), 2.5, "", "the store did not answer n2", "answered n1 and n3"),
-    "nothing, as it is requested stopped": (
-        request_state("stopped"),
-        15.0,
-        "vm:2",
-        "waits for nothing: it is stopped",
-        "",
-    ),
-    "power": (switch_off, 3.0, "vm:2", "the cluster is down: n1 lost its power", ""),
+    "nothing, as it is requested stopped": (request_state("stopped"), 15.0, "vm:2", "waits for nothing: it is stopped"),
 }
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("case", PENDING_CASES)
 def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
-    action, seconds, sid, short, then = PENDING_CASES[case]
-    answer = explain_pending(simulate(tmp_path, action, seconds), sid)
-    assert all(part in answer.short for part in short.split(" ... ")), answer.short
-    assert then in " ".join(sentence.text for sentence in answer.then)
-    assert "multiplexer" not in answer.short
-    assert_lines_exist(answer)
-
-
-def test_traces_that_grow_during_decoding_cause_no_false_alarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    simulate(tmp_path / "now", lambda _: None, 0.0)
-    simulate(tmp_path / "later", lambda _: None, 5.0)
-    add_line = Traces.add_line
-
-    def add_first_line_slowly(traces: Traces, *arguments: Any) -> None:
-        if not traces.by_daemon:
-            for node in ("n2", "n3"):
-                copytree(tmp_path / "later/nodes" / node, tmp_path / "now/nodes" / node, dirs_exist_ok=True)
-        add_line(traces, *arguments)
-
-    monkeypatch.setattr(Traces, "add_line", add_first_line_slowly)
-    assert run_why("waiting", "--trace", tmp_path / "now").output == "the cluster waits for nothing.\n"
+    action, seconds, sid, short = PENDING_CASES[case]
+    answer = ask_waiting(simulate(tmp_path, action, seconds), sid)
+    assert all(part in answer for part in short.split(" ... ")), answer
 
 
 def test_confirmation_ends_the_wait_for_a_listed_node(tmp_path: Path) -> None:
     confirm = combine(lose_listed_nodes, lambda sim: sim.schedule(28.0, lambda: Operator(sim).confirm_off("n2")))
-    assert explain_pending(simulate(tmp_path, confirm, 35.0), "vm:2").short == "vm:2 waits for nothing: it runs on n1."
+    assert ask_waiting(simulate(tmp_path, confirm, 35.0), "vm:2") == "vm:2 waits for nothing: it runs on n1."
 
 
 def test_events_that_did_not_happen_are_refused(tmp_path: Path) -> None:
-    history = simulate(tmp_path, lambda _: None, 2.0)
-    questions: tuple[tuple[Callable[[], Answer], str], ...] = (
-        (lambda: ask(history, Question.FENCED, "n2"), "no fencing of n2"),
-        (lambda: ask(history, Question.FENCED, "n9"), "no node n9, only n1, n2, n3"),
-        (lambda: ask(history, Question.OUTAGE, "n2"), "no outage of n2"),
-        (lambda: ask(history, Question.MOVED, "vm:1"), "no move of vm:1"),
-        (lambda: ask(history, Question.MOVED, "vm:9"), "the trace has no service vm:9"),
-        (
-            lambda: explain_pending(history, "vm:9"),
-            "vm:9 is not managed at the end of the trace, only ct:3, vm:1, vm:2",
-        ),
-    )
-    for question, text in questions:
-        with pytest.raises(NotInTraceError, match=text):
-            question()
-
-
-def run_why(*arguments: object) -> Result:
-    return CliRunner().invoke(main, ["why", *map(str, arguments)])
+    sim = simulate(tmp_path, lambda _: None, 2.0)
+    for question, text in {
+        "fenced n2": "no fencing of n2",
+        "fenced n9": "no node n9, only n1, n2, n3",
+        "outage n2": "no outage of n2",
+        "moved vm:1": "no move of vm:1",
+        "moved vm:9": "no service vm:9",
+    }.items():
+        with pytest.raises(NotFoundError, match=text):
+            ask(tmp_path, question)
+    with pytest.raises(NotFoundError, match="no service vm:9"):
+        ask_waiting(sim, "vm:9")
 
 
 def test_command_and_exit_codes(tmp_path: Path) -> None:
+    def run_why(*words: str) -> Result:
+        return CliRunner().invoke(main, ["-C", str(tmp_path), "why", *words])
+
     simulate(tmp_path, lambda sim: sim.cut("n2"))
-    explained = run_why("fenced", "n2", "--trace", tmp_path)
+    explained = run_why("fenced", "n2")
     assert explained.exit_code == 0, explained.output
     assert explained.output.startswith("n2 was fenced, after it stopped responding.")
-    assert "From the traces: it gave up its services without a reset, because the store did" in explained.output
-    assert "From the traces: n2 stayed up without a reset: " in run_why("outage", "n2", "--trace", tmp_path).output
-    assert "no longer fed" not in explained.output
-    assert "What failed first, " in explained.output
-    assert "nodes/n2/trace/lrm.jsonl:" in explained.output
-    answer = json.loads(run_why("fenced", "n2", "--trace", tmp_path, "--json").output)
-    assert answer["first"]["kind"] == "store"
-    refused = run_why("moved", "vm:1", "--trace", tmp_path)
+    assert run_why("outage", "n2").output.startswith(KILLED)
+    assert json.loads(run_why("fenced", "n2", "--json").output).keys() == {"short", "at", "date", "then", "missing"}
+    refused = run_why("moved", "vm:1")
     assert (refused.exit_code, refused.output.count("\n")) == (1, 1)
-    (tmp_path / "empty").mkdir()
-    assert run_why("waiting", "--trace", tmp_path / "empty").exit_code == 2
-    (tmp_path / "empty" / "hacore.toml").write_text(f'state = "{tmp_path / "nodes" / "n2"}"')
-    own = CliRunner().invoke(main, ["-C", str(tmp_path / "empty"), "why", "waiting"])
-    assert own.exit_code == 0, "without --trace, the traces of this machine's daemons are read"
-
-
-def test_request_waits_for_a_backup(tmp_path: Path) -> None:
-    simulate(tmp_path, lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")))
-    assert "vm:2 is left alone on n2 until" in " ".join(run_why("waiting", "vm:2", "--trace", tmp_path).output.split())
 
 
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
@@ -533,5 +367,5 @@ def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
         sim.services.stuck.add("vm:2")
         Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
 
-    history = simulate(tmp_path, request_stop)
-    assert "because vm:2 could not be stopped there" in str(ask(history, Question.FENCED, "n2"))
+    simulate(tmp_path, request_stop)
+    assert "because vm:2 could not be stopped there" in ask(tmp_path, "fenced n2").short

@@ -9,12 +9,12 @@ from click.testing import CliRunner
 
 from hacore.admin.cli import main
 from hacore.core.documents.schema import Resource
-from hacore.node.trace.reader import Traces, merge_traces, read_traces
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.trace_writer import write_traces
 from hacore_lab.trace_check.checker import check
+from hacore_lab.trace_check.reader import Traces, merge_traces, read_traces
 from hacore_lab.trace_check.refinement import SpecTrace, find_services, to_spec_trace
 from model_check.tla import tlc
 from model_check.tla.trace_validation import count_matched_events

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.node.trace.reader import merge_traces
 from hacore_lab.diagrams.dot import STORIES, Story
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.trace_writer import record_in_memory
+from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
 

@@ -24,12 +24,12 @@ from hacore.node.config.directory import create
 from hacore.node.config.machine import open_store
 from hacore.node.runtime.supervisor import is_daemon
 from hacore.node.stores import Store
-from hacore.node.trace.reader import decode_lines
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.demo import SERVICES
 from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
+from hacore_lab.trace_check.reader import decode_lines
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0

@@ -1,4 +1,4 @@
-"""The history on whole nodes with etcd, each of which has only its own traces."""
+"""The history on whole nodes with etcd."""
 
 import json
 from contextlib import closing
@@ -42,7 +42,6 @@ def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None
             first, second = map(json.loads, ask("why", *question.split(), "--json"))
             assert first["short"].startswith(expected)
             assert (first["short"], first["missing"]) == (second["short"], second["missing"])
-            assert first["missing"][0].startswith(f"the trace of {old},")
         assert all(
             text.startswith(f"{sid} waits for nothing: it runs on {new}.") for text in ask("why", "waiting", sid)
         )
@@ -52,5 +51,3 @@ def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None
 
         assert SECRET not in str(read_snapshot(cluster.store, HISTORY))
         assert not [file for file in cluster.directory.rglob("trace/*") if HISTORY in file.read_text()]
-        homes = [cluster.home(node) for node in survivors]
-        cluster.wait_for("the traces to be kept", lambda: all(any(home.glob("incidents/*/lrm*")) for home in homes))

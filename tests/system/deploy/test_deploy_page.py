@@ -89,7 +89,7 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
 
 
 def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
-    """Every survivor gives the same, right answers, without the traces of other machines."""
+    """Every survivor gives the same, right answers."""
     reason, survivors = f"{lost} was fenced, after it stopped responding", cluster.running_machines()
 
     def ask(command: str) -> list[str]:

@@ -27,8 +27,8 @@ def test_unpacked_package_runs(package: Path, tmp_path: Path) -> None:
     assert run(python, "-P", "usr/bin/hacore", "--version") == f"hacore {__version__}\n"
     imports = "import apprise, hacore.admin.api.metrics, hacore.admin.api.setup.join, "
     imports += "hacore.admin.web.status_page, hacore.shared_data as data"
-    diagrams = Path(run(python, "-Pc", f"{imports}; print(data.find_shared('diagrams').resolve())").strip())
-    assert diagrams == tmp_path / "usr/lib/hacore/share/hacore/diagrams"
+    spec = Path(run(python, "-Pc", f"{imports}; print(data.find_shared('spec').resolve())").strip())
+    assert spec == tmp_path / "usr/lib/hacore/share/hacore/spec"
     for tag in ("311", "312", "313"):
         assert list(tmp_path.glob(f"usr/lib/hacore/lib/python3/site-packages/msgspec/*.cpython-{tag}-*.so"))
     units = {path.name for path in tmp_path.glob("lib/systemd/system/*")}

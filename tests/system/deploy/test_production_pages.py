@@ -22,7 +22,7 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", read_blocks(PAGE.with_name("web.md"), "Run it on a node")[0])
     cluster.run_ok("alpha", read_blocks(PAGE, "Metrics, on each machine")[0])
     fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
-    for route in ("status", "traces"):
+    for route in ("status", "history"):
         expect_output(cluster, f"{fetch}/{route}", "proc:web")
     check_firewall(cluster)
     check_privileges(cluster)
@@ -63,7 +63,7 @@ def check_privileges(cluster: DeployedCluster) -> None:
         ]
         as_server = f"nsenter -m -t {pid} setpriv --reuid hacore-monitor --regid hacore-monitor --clear-groups"
         found = cluster.run("alpha", f"{as_server} find /etc/hacore /etc/etcd /var/lib/hacore -type f -readable")
-        readable = {path for path in found.stdout.split() if not re.match("/var/lib/hacore/(trace|incidents)/", path)}
+        readable = set(found.stdout.split())
         names = ("firewall.nft", "hacore.toml", "web-password")
         assert readable == {"/var/lib/hacore/monitor/peers.json", *(f"/etc/hacore/{name}" for name in names)}
     # On its port for peers, etcd answers a member's certificate, but not that of a client.

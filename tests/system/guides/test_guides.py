@@ -45,7 +45,7 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "member started: proc:web on node2" in run_hacore(cluster.directory, "why", "moved", "group:web").stdout
+    assert "group:web runs on node2" in run_hacore(cluster.directory, "why", "moved", "group:web").stdout
     cluster.run_on(
         "node2",
         "hacore rules add boot proc:app --after group:web --strict; hacore stop group:web --wait 60\n"

@@ -166,7 +166,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
     cluster.wait_for("the restart", lambda: "unexpected exits so far: 1" in explain())
     cluster.wait_for("the history's entry", lambda: "member failed" in cluster.run_hacore("history").stdout)
-    assert explain().count("member failed: proc:b on node1") == 1  # although the trace has it, too
+    assert explain().count("member failed: proc:b on node1") == 1
     assert "member of group:g" in cluster.run_hacore("why", "moved", "proc:b").stderr
     output = cluster.run_hacore("logs", "group:g").stdout
     assert [output.count(f"I am {name}") for name in "abc"] == [1, 2, 2]

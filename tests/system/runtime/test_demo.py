@@ -11,9 +11,6 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
-from hacore.admin.explain.timeline import Timeline
-from hacore.admin.explain.why import Question
-from hacore.node.trace.reader import merge_traces, read_traces
 from hacore_lab.local import demo, overlap_detector
 from hacore_lab.local.demo import NODES, SERVICES, Demo, FaultResult
 from hacore_lab.local.event_feed import narrate
@@ -82,21 +79,10 @@ def node_of(events: list[Event], number: int) -> str:
 
 
 def check_explanations(directory: Path, events: list[Event]) -> None:
-    """Check the explanations of the fencings, derived from the traces."""
-    traces = read_traces([directory])
-    history = Timeline.of(traces, merge_traces(traces))
-    killed, frozen = (
-        ask(history, Question.FENCED, node_of(events, 1)),
-        ask(history, Question.FENCED, node_of(events, 2)),
-    )
-    assert killed.first is not None
-    assert "all daemons of" in killed.first.text or killed.first.kind == "killed", killed  # if init was quick
-    assert frozen.first is not None
-    assert (frozen.first.kind, frozen.first.text.startswith("the LRM of")) == ("silent", True), frozen
-    services = [
-        sid for sid in SERVICES if any(step.after.get("state") == "fence" for step in history.service_changes(sid))
-    ]
-    assert "was fenced, because" in ask(history, Question.MOVED, services[0]).detail
+    """Check that the history explains the fencings."""
+    for number in (1, 2):
+        node = node_of(events, number)
+        assert ask(directory, f"fenced {node}").short.startswith(f"{node} was fenced, after it stopped responding.")
 
 
 def check_story(events: list[Event]) -> None:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.api.events.index import TraceIndex
 from hacore.core.documents.redaction import hide_document
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.protocol.catalog import TABLES
@@ -31,10 +30,10 @@ from hacore.core.protocol.requests import (
 from hacore.core.protocol.table import Table
 from hacore.linux.procfs import descendants
 from hacore.node.trace import recorder
-from hacore.node.trace.reader import read_traces
 from hacore.node.trace.recorder import Trace
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
+from hacore_lab.trace_check.reader import read_traces
 from tests.support.clusters.process_cluster import SECRET, Event, ProcessCluster
 
 DAEMONS = ("watchdog", "crm", "lrm")
@@ -358,11 +357,3 @@ def test_series_begins_anew_with_a_new_writer(tmp_path: Path) -> None:
         write_read(trace, revision)
     trace.close()
     assert check_reads(path) == [3, 4]
-
-
-def test_index_loads_a_span_that_begins_with_deltas(stopped_cluster: ProcessCluster) -> None:
-    summary = TraceIndex([stopped_cluster.directory]).refresh()
-    reads = [line for line in stopped_cluster.trace("node2", "crm") if line.get("request") == "Read"][2:]
-    timeline = summary.load_timeline(summary.date_s("node2", "", reads[0]["t"]), summary.end_s)
-    (run,) = timeline.traces.by_daemon["node2", "crm"]
-    assert [line.fields for line in run.lines if line.request == "Read"] == reads

@@ -1,4 +1,4 @@
-"""Traces for the tests of the status page."""
+"""A history for the tests of the status page."""
 
 from pathlib import Path
 
@@ -10,9 +10,9 @@ from tests.simulation.recorded_history import record_history
 
 
 @pytest.fixture(scope="session")
-def traces(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A simulated cluster. First n2 loses its power; after its return, its network."""
-    directory, sim = tmp_path_factory.mktemp("traces"), Simulator(1)
+def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The store of a simulated cluster. First n2 loses its power; after its return, its network."""
+    directory, sim = tmp_path_factory.mktemp("recorded"), Simulator(1)
     with record_history(sim, directory):
         sim.start_cluster({"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}, if_isolated="kill")
         sim.run(8.0)

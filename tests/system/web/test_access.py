@@ -14,7 +14,6 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
-from hacore.core.protocol.catalog import TABLES
 from tests.support.needs import needs
 from tests.system.web.serving import serve
 
@@ -44,7 +43,8 @@ def test_requests_of_other_sites_and_writes_are_refused(tmp_path: Path) -> None:
         assert request(url, sec_fetch_site="cross-site") == 200
         assert request(f"{url}api/status", sec_fetch_site="cross-site") == 403
         assert request(f"{url}api/status", "POST") == 405
-        assert {request(url + path) for path in ("../server.py", "api/diagram/x", "api/why/x", "api/waiting/")} == {404}
+        assert {request(url + path) for path in ("../server.py", "api/x")} == {404}
+        assert request(f"{url}api/waiting/") == 503, "there is no cluster"
 
 
 def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
@@ -78,8 +78,6 @@ def test_tls_with_a_password(tmp_path: Path) -> None:
         ("--cert FILE", "", "check --cert and --key"),
         ("--key FILE", "", "--key needs --cert"),
         ("--proxy alpha", "", "Invalid value for '--proxy'"),
-        ("--check FILE", "[]", "run `hacore protocol check --json"),
-        ("--check FILE", '{"checks": []}', "contains no counterexample"),
     ],
 )
 def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, content: str, error: str) -> None:
@@ -90,7 +88,7 @@ def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, co
 
 
 @pytest.mark.slow
-def test_installed_package_needs_no_checkout_and_no_graphviz(tmp_path: Path, traces: Path) -> None:
+def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> None:
     checkout, hacore = tmp_path / "checkout", str(tmp_path / "venv/bin/hacore")
     shutil.copytree(Path(__file__).parents[3], checkout, ignore=shutil.ignore_patterns(".*", "__pycache__"))
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
@@ -101,6 +99,6 @@ def test_installed_package_needs_no_checkout_and_no_graphviz(tmp_path: Path, tra
     )
     subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
     shutil.rmtree(checkout)
-    with serve(tmp_path, "--trace", traces / "nodes/n1", program=("env", "-i", "PATH=", hacore)) as url:
-        paths = ["", "page.js", "api/status", "api/waiting/", *(f"api/diagram/{table}" for table in TABLES)]
+    with serve(recorded, program=("env", "-i", "PATH=", hacore)) as url:
+        paths = ["", "page.js", "api/status", "api/waiting/", "api/history"]
         assert {request(url + path) for path in paths} == {200}

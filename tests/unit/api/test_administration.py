@@ -14,8 +14,6 @@ from hacore.core.documents.schema import RESOURCES, STATUS, FenceDevice, Secret
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.store_backends import EtcdBackend
-from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import write_traces
 from tests.support.fence_agent import write_fence_agent
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
 
@@ -109,16 +107,7 @@ def test_documents_are_repaired_within_the_rules(api: Cluster) -> None:
         documents.read(RESOURCES, ("proc:none",))
 
 
-def test_events_are_explained_from_the_traces_of_the_directory(api: Cluster) -> None:
-    assert api.why().waiting().missing[0].startswith("the traces of node1")
-    with pytest.raises(InvalidInputError):
-        api.why(api.directory).waiting()
-    sim = Simulator(1)
-    with write_traces(sim, api.directory):
-        sim.start_cluster({"vm:1": "n2"})
-        sim.run(8.0)
-        sim.cut("n2")
-        sim.run(25.0)
-    assert api.why().fenced("n2").short.startswith("n2 was fenced")
+def test_explainer_reads_the_store(api: Cluster) -> None:
+    assert api.why().waiting("proc:web").short.startswith("proc:web waits")
     with pytest.raises(NotFoundError):
-        api.why().fenced("n1")
+        api.why().fenced("node1")

@@ -1,14 +1,12 @@
 """Arguments that a command line could not express are refused before anything is written."""
 
 from math import inf, nan
-from pathlib import Path
 
 import pytest
 
 from hacore import Cluster
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.core.errors import ArgumentError
-from hacore.node.trace.reader import TraceError
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -32,7 +30,6 @@ from tests.unit.cli.fake_cluster import FakeCluster
         "api.add_rule('home', None)",
         "api.confirm_off(1)",
         "api.plan().node_down(None)",
-        "api.why(None)",
         "api.why().fenced(None)",
         "api.documents().delete('settings', '')",
         "api.documents().replace('resources', ('proc:web', 'config', 'ports'), {80})",
@@ -44,11 +41,6 @@ def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeClust
     with pytest.raises(ArgumentError):
         eval(call, {"api": api, "inf": inf, "nan": nan})
     assert populated_cluster.snapshot() == before
-
-
-def test_missing_trace_given_as_text_is_a_trace_error(api: Cluster, tmp_path: Path) -> None:
-    with pytest.raises(TraceError, match="absent"):
-        api.why(str(tmp_path / "absent")).fenced("node1")  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("key", [RESOURCES, STATUS, MEMBERS])

@@ -13,9 +13,10 @@ from hacore.admin.api import doctor, metrics, status_reader, store_checks
 from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import request_progress
 from hacore.admin.api.status_reader import build_status
-from hacore.admin.explain.cluster_view import ClusterView, list_state_samples
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
 from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
@@ -274,7 +275,7 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
     assert request_progress(WEB, ClusterView(view.snapshot, view.time_of_day_s)).done is None
-    assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB, None).short
+    assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB).short
 
 
 def test_failing_stop_for_a_shutdown_is_shown_as_such() -> None:
@@ -295,7 +296,7 @@ def test_all_commands_agree(code: WarningCode) -> None:
     findings = [finding.text for finding in doctor._report_conditions(view, doctor.OWN_FINDINGS)]
     assert (condition.problem in findings) == (code.is_warning or code in doctor.OWN_FINDINGS)
     for sid in ("", WEB):
-        answer = explain_waiting(view, ClusterHistory(), sid, None)
+        answer = explain_waiting(view, ClusterHistory(), sid)
         if code.subject is Subject.SERVICE or not sid:
             assert (condition.problem in answer.short) == code.is_waited_for
             is_step = any(condition.problem in step.text for step in answer.then)
@@ -316,7 +317,7 @@ def test_wait_names_the_obstacle(code: WarningCode) -> None:
 @pytest.mark.parametrize("sid", [WEB, ""])
 def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> None:
     view = Example(status={"services": {}}, view={"has_master": False}).build_view()
-    assert "node3 is master, but does not renew its lock" in explain_waiting(view, ClusterHistory(), sid, None).short
+    assert "node3 is master, but does not renew its lock" in explain_waiting(view, ClusterHistory(), sid).short
 
 
 def test_stop_has_not_failed_before_it_was_tried() -> None:
@@ -334,7 +335,7 @@ def test_maintenance_waits_for_a_service_from_its_request_on() -> None:
 def test_answer_for_the_cluster_only_names_further_services() -> None:
     services = {f"proc:s{number}": resource("node1") for number in range(5)}
     view = Example(status={"services": {}}, documents={RESOURCES: services}).build_view()
-    short = explain_waiting(view, ClusterHistory(), "", None).short
+    short = explain_waiting(view, ClusterHistory(), "").short
     assert short.count("has not been processed") == 3
     assert "proc:s3 and proc:s4" in short
 

@@ -5,18 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
-from hacore.core.documents.schema import STATUS
-from hacore.core.protocol.requests import HISTORY, JSON, Document, Read, Snapshot
+from hacore.core.protocol.requests import HISTORY, JSON
 from hacore.node.history.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECTED_DAYS, Entry
 from hacore.node.history.history_store import append, read_history
-from hacore.node.reports.history_writer import IncidentKeeper
 from hacore.node.stores import Store
 from hacore.node.stores.encoding import encode_value
-from hacore.node.trace.incident_files import DAYS_KEPT, LATEST_KEPT, copy_traces, find_copies
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import read_snapshot
 
@@ -66,23 +62,3 @@ def test_invalid_document_is_left_out_and_replaced(store: Store, value: JSON) ->
     assert read_history(store).entries == []
     append(store, MOVES, [make_entry(0, 0, "proc:a")])
     assert read_history(store).entries == [make_entry(0, 0, "proc:a")]
-
-
-def test_storm_of_incidents_displaces_no_traces_of_other_days(tmp_path: Path) -> None:
-    (tmp_path / "trace").mkdir()
-    (tmp_path / "trace/crm.jsonl").write_text("{}\n")
-    for at_s in (*range(0, 20 * DAY_S, DAY_S), *range(50 * DAY_S, 50 * DAY_S + 1200, 60)):
-        copy_traces(tmp_path, at_s)
-    assert len(list(tmp_path.glob("incidents/*/crm.jsonl.gz"))) == DAYS_KEPT + LATEST_KEPT
-    assert [copy.name for copy in find_copies(tmp_path, 19 * DAY_S - 60)] == ["1970-01-20T0000Z"]
-
-
-@pytest.mark.parametrize("has_run_before", [False, True])
-def test_first_start_of_a_node_is_no_incident(tmp_path: Path, has_run_before: bool) -> None:
-    (trace := tmp_path / "trace/crm.jsonl").parent.mkdir()
-    if has_run_before:
-        trace.touch()
-    keeper = IncidentKeeper("n1", trace, 0.0)
-    with patch.object(keeper, "_schedule_copy") as schedule:
-        keeper.observe(Read(("",)), Snapshot({STATUS: Document({"nodes": {"n1": "unknown"}}, 1)}, 1))
-    assert schedule.called == has_run_before

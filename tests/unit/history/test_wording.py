@@ -1,22 +1,23 @@
 """The reasons that `why` and `history` give for a row must be true also for the facts that did not hold."""
 
-import pytest
-
 from hacore.admin.explain.wording import NEGATIONS, explain_row
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS
 
 ROWS = {row.id: row for table in TABLES.values() for row in table.rows}
 
 
-@pytest.mark.parametrize(
-    ("row", "text"),
-    [
-        ("service.new.start", "the service does not wait for memory"),
-        ("service.started.stop", "the requested state is not started, or the cluster is shut down"),
-    ],
-)
-def test_fact_with_several_clauses_is_negated_as_a_whole(row: str, text: str) -> None:
-    assert text in explain_row(ROWS[row], ())
+def test_fact_with_several_clauses_is_negated_as_a_whole() -> None:
+    text = "the requested state is not started, or the cluster is shut down"
+    assert text in explain_row(ROWS["service.started.stop"], ())
+
+
+def test_each_decision_that_depends_on_a_fact_has_a_reason() -> None:
+    for table in (TABLES["service"], TABLES["node"]):
+        for row in table.rows:
+            fires_without_facts = row.guard is not ALWAYS and row.guard.holds(lambda _: False)
+            if row.state != row.target and fires_without_facts:
+                assert "nothing else to do" not in explain_row(row, ())
 
 
 def test_each_negation_is_used() -> None:

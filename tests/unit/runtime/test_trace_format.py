@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 from hacore.core.documents.redaction import EncodedValue, hide_request, to_json_text
 from hacore.core.protocol import requests
 from hacore.core.protocol.requests import JSON, Busy, Job, Outcome, Request
-from hacore.node.trace.format import LineSeries, as_recorded, make_short_line, request_line, restore_defaults
-from hacore.node.trace.reader import decode_lines, read_traces
+from hacore.node.trace.format import LineSeries, make_short_line, request_line
+from hacore_lab.trace_check.decoding import as_recorded, restore_defaults
+from hacore_lab.trace_check.reader import decode_lines, read_traces
 
 HEAD = {"node": "node1", "daemon": "crm", "request": "DescribeServices"}
 KEYS = st.sampled_from(["a", "b", "delta", '"ä'])

@@ -2,13 +2,13 @@
 
 import { badge, formatAge, h, link, note, update } from "./dom.js";
 import { eventList } from "./events.js";
-import { isCurrent, known, status, traces } from "./live.js";
+import { history, isCurrent, known, status } from "./live.js";
 
 const RESTARTS = { needed: "changes wait for a restart", requested: "restart requested" };
 const RECENT_EVENTS = 5;
 
 export const clusterView = (element) => () => {
-  const events = (traces.value?.events ?? []).filter((it) => it.severity !== "info").slice(0, RECENT_EVENTS);
+  const events = (history.value ?? []).slice(0, RECENT_EVENTS);
   const peers = status.isStale ? [] : Object.entries(status.value?.peers ?? {});
   update(
     element,
@@ -56,8 +56,8 @@ function nodeCard([name, node], report) {
   const { owner, token } = node.lock;
   const isLive = !status.isStale && status.value.report;
   return h(
-    "a.card",
-    { id: `node-${name}`, href: link("states", "node", name) },
+    "div.card",
+    { id: `node-${name}` },
     h(
       "div.row",
       h("h3", name),
@@ -105,7 +105,7 @@ function serviceRow([sid, service]) {
   return h(
     "tr",
     { id: `service-${sid}` },
-    h("th", { scope: "row" }, h("a", { href: link("states", "service", sid) }, sid), members),
+    h("th", { scope: "row" }, sid, members),
     h("td", badge(label, isCurrent())),
     h("td", { "data-label": "on" }, service.node, service.target && ` → ${service.target}`),
     h("td", { "data-label": "requested" }, service.requested ?? "nothing"),

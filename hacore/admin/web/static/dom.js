@@ -42,13 +42,6 @@ function patch(element, model) {
   while (element.childNodes.length > wanted.length) element.lastChild.remove();
 }
 
-/** Scroll a box, but not the page, until an element is in its middle. */
-export function centre(box, element) {
-  const outer = box.getBoundingClientRect();
-  const inner = element.getBoundingClientRect();
-  box.scrollBy(inner.x - outer.x + (inner.width - outer.width) / 2, inner.y - outer.y + (inner.height - outer.height) / 2);
-}
-
 export const link = (...parts) => `#${parts.map(encodeURIComponent).join("/")}`;
 
 /** Return a message of hacore, with its `commands` as code. */
@@ -67,10 +60,9 @@ export function formatAge(age_s) {
   return `${Math.round(age_s / unit_s)} ${unit}`;
 }
 
-/** Return a time of day, with the date unless it is today. Simulated traces count seconds from zero. */
+/** Return a time of day, with the date unless it is today. */
 export function formatTime(at_s) {
   const date = new Date(at_s * 1000);
-  if (date.getFullYear() < 2000) return `${at_s.toFixed(1)} s`;
   const day = date.toDateString() === new Date().toDateString() ? "" : `${date.toLocaleDateString()} `;
   return day + date.toLocaleTimeString([], { hourCycle: "h23" });
 }

@@ -1,7 +1,5 @@
 // Polls the server, and tracks how old its answers are.
 
-import { note } from "./dom.js";
-
 const POLL_MS = 1000;
 const STALE_MS = 6000;
 const TIMEOUT_MS = 60000;
@@ -39,9 +37,9 @@ class Feed {
 }
 
 export const status = new Feed();
-export const traces = new Feed();
-/** The last reports that the store has provided. They remain during an outage. */
-export const known = { report: null, timing: null, received_ms: 0 };
+export const history = new Feed();
+/** The last report that the store has provided. It remains during an outage. */
+export const known = { report: null, received_ms: 0 };
 
 /** Whether the states of nodes and services are up to date. */
 export const isCurrent = () => !status.isStale && status.value?.report?.outdated.length === 0;
@@ -49,26 +47,9 @@ export const isCurrent = () => !status.isStale && status.value?.report?.outdated
 export function start(render) {
   status.poll("status", () => {
     if (status.value?.report) Object.assign(known, { report: status.value.report, received_ms: status.received_ms });
-    if (status.value?.timing !== undefined) known.timing = status.value.timing;
     render();
   });
-  traces.poll("traces", render);
+  history.poll("history", render);
   setInterval(render, POLL_MS);
   document.addEventListener("visibilitychange", render);
-}
-
-/** Return a note about traces that are missing or not up to date, if there are any. */
-export function traceNote() {
-  if (traces.isStale && !status.isStale) {
-    return note(`Events and the states of daemons are not up to date: ${traces.problem || "reading the traces"}`, "warning");
-  }
-  if (!traces.value) return null;
-  const { nodes } = traces.value;
-  const missing = Object.keys(known.report?.nodes ?? {}).filter((it) => !nodes.includes(it));
-  if (nodes.length && !missing.length) return null;
-  return note(
-    `This machine has no readable traces of ${missing.join(", ") || "any node"}, so the states of their daemons are missing, ` +
-      "and their events are only those of the history in the store. Open the page of those nodes, or copy the traces of all nodes with " +
-      "`mkdir -p traces/NODE; scp -r NODE:/var/lib/hacore/trace traces/NODE` and run `hacore web --trace traces`.",
-  );
 }

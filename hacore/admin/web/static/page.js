@@ -4,12 +4,9 @@
 import { clusterView } from "./cluster.js";
 import { formatAge, h, prose, update } from "./dom.js";
 import { eventsView } from "./events.js";
-import { isCurrent, known, start, status, traces } from "./live.js";
-import { replayView } from "./replay.js";
-import { statesView } from "./states.js";
-import { timingView } from "./timing.js";
+import { isCurrent, known, start, status } from "./live.js";
 
-const VIEWS = { cluster: clusterView, events: eventsView, states: statesView, replay: replayView, timing: timingView };
+const VIEWS = { cluster: clusterView, events: eventsView };
 let shown = {};
 
 function render() {
@@ -30,8 +27,8 @@ function render() {
 function describeConnection() {
   const age = known.report ? ` The states below were read ${formatAge((Date.now() - known.received_ms) / 1000)} ago.` : "";
   const answer = status.value;
-  if (status.isStale && !status.problem && !traces.isStale) {
-    return ["Waiting", "warning", `Waiting for the store, or for a master to renew its lock.${age}`];
+  if (status.isStale && !status.problem) {
+    return ["Waiting", "warning", `Waiting for this node, for the store, or for a master to renew its lock.${age}`];
   }
   if (status.isStale) {
     return ["No connection", "error", `No answer from \`hacore web\`.${age} Retrying; if this node is down, open the page of another.`];

@@ -1,35 +1,33 @@
 // Shows a state diagram, with highlighted states and rows. model_check/report/diagrams.py marks its elements.
 
-import { centre, h, note } from "./dom.js";
+/** Scroll a box, but not the page, until an element is in its middle. */
+export function centre(box, element) {
+  const outer = box.getBoundingClientRect();
+  const inner = element.getBoundingClientRect();
+  box.scrollBy(inner.x - outer.x + (inner.width - outer.width) / 2, inner.y - outer.y + (inner.height - outer.height) / 2);
+}
 
 export const TABLES = { node: "Node", service: "Service", crm: "CRM", lrm: "LRM", watchdog: "Watchdog", worker: "Worker", disarm: "Disarm", copy: "Second copy", replica: "Replica", takeover: "Takeover" };
 
 export class Diagram {
   element = h("div.card.diagram", { tabindex: 0, role: "group", "aria-label": "State diagram" });
   #name = "";
-  #wanted = "";
-  #load;
+  #drawings;
 
-  /** `load` returns a promise of {svg} for the name of a diagram. */
-  constructor(load) {
-    this.#load = load;
+  /** `drawings` has the SVG of each diagram, by its name. */
+  constructor(drawings) {
+    this.#drawings = drawings;
     new ResizeObserver(() => this.#centre()).observe(this.element);
   }
 
   /** Show the diagram `name`. States are given as TABLE/STATE, rows by their ids. */
-  async show(name, states, rows = []) {
-    const wanted = JSON.stringify([name, states, rows]);
-    if (wanted === this.#wanted) return;
-    this.#wanted = wanted;
+  show(name, states, rows = []) {
+    if (!(name in this.#drawings)) {
+      this.#name = "";
+      return this.element.replaceChildren(note("For diagrams, run `pip install hacore[diagrams]` before the check.", "warning"));
+    }
     if (name !== this.#name) {
-      const answer = await this.#load(name).catch((error) => ({ error }));
-      if (wanted !== this.#wanted) return;
-      if (answer.error) {
-        this.#name = this.#wanted = "";
-        return this.element.replaceChildren(note(answer.error.message, "warning"));
-      }
-      // The only markup from the server: a drawing that is installed with hacore, without data of the cluster.
-      const svg = new DOMParser().parseFromString(answer.svg, "text/html").querySelector("svg");
+      const svg = new DOMParser().parseFromString(this.#drawings[name], "text/html").querySelector("svg");
       const { width } = svg.viewBox.baseVal;
       Object.assign(svg.style, { width: `${1.1 * width}px`, minWidth: `${0.8 * width}px` });
       this.element.replaceChildren(svg);

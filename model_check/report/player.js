@@ -1,18 +1,15 @@
-// Plays a failover or a counterexample step by step. model_check/report/playback.py defines the frames.
-// The HTML report of `hacore protocol check` includes this module and its imports, so they must not need the server.
-
-import { Diagram, TABLES } from "./diagram.js";
-import { badge, centre, h, note, prose, update } from "./dom.js";
+// Plays a counterexample step by step. playback.py defines the frames.
+// html_page.py appends this file to dom.js of the status page and to diagram.js, whose functions it uses.
 
 const STEP_MS = 1800;
 
-export function play(stage, { title, summary, notes, legend, frames }, loadDiagram) {
+export function play(stage, { title, summary, notes, legend, frames }, drawings) {
   const [back, toggle, next] = [h("button", "← Back"), h("button.primary", "Play"), h("button", "Next →")];
   const slider = h("input.grow", { type: "range", min: 1, max: frames.length, "aria-label": "Step" });
   const [counter, caption, board] = [h("span.soft.counter"), h("div.caption", { "aria-live": "polite" }), h("div.grid.board")];
   const steps = frames.map((it) => h("button", { tabindex: -1 }, h("time", it.label), h(it.is_routine ? "span.grow.soft" : "span.grow", it.text)));
   const list = h("ol.card.flush.list.steps", { tabindex: 0, "aria-label": "Steps" }, steps.map((it) => h("li", it)));
-  const diagram = new Diagram(loadDiagram);
+  const diagram = new Diagram(drawings);
   const skip = h("input", { type: "checkbox", checked: true });
   const options = frames.some((it) => it.is_routine) && h("label", skip, " Skip routine steps");
   const terms = Object.entries(legend).map(([name, meaning]) => [h("dt", h("code", name)), h("dd", meaning)]);
@@ -64,23 +61,14 @@ export function play(stage, { title, summary, notes, legend, frames }, loadDiagr
   go(0);
 }
 
-/** Return the machines after the last of the frames: one card per node, or per table for machines without a node. */
+/** Return the machines after the last of the frames: one card per table. */
 function machineCards(frames) {
   const latest = new Map(frames.flatMap((it) => it.changed).map((it) => [`${it.table} ${it.name}`, it]));
   const machines = [...latest.keys()].sort().map((it) => latest.get(it));
-  const groupOf = (it) => it.node || TABLES[it.table];
-  const row = (machine, label) => {
+  const row = (machine) => {
     const hasChanged = frames.length > 1 && frames.at(-1).changed.includes(machine);
-    return h(hasChanged ? "div.row.changed" : "div.row", label, badge(machine.state));
+    return h(hasChanged ? "div.row.changed" : "div.row", h("b", machine.name), badge(machine.state));
   };
-  return [...new Set(machines.map(groupOf))].sort().map((group) => {
-    const members = machines.filter((it) => groupOf(it) === group);
-    const node = members.find((it) => it.table === "node" && it.name === group);
-    return h(
-      "div.card",
-      node ? row(node, h("h3", group)) : h("div.row", h("h3", group)),
-      members.filter((it) => it.name === group && it !== node).map((it) => row(it, h("span.soft", TABLES[it.table]))),
-      members.filter((it) => it.name !== group).map((it) => row(it, h("b", it.name))),
-    );
-  });
+  const card = (table) => h("div.card", h("div.row", h("h3", TABLES[table])), machines.filter((it) => it.table === table).map(row));
+  return [...new Set(machines.map((it) => it.table))].map(card);
 }

@@ -17,14 +17,11 @@ With only one limit, as between two boots in the traces of a single node, the ti
 
 from __future__ import annotations
 
-import gzip
 import heapq
-import zlib
 from bisect import insort
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from io import BufferedIOBase
 from itertools import groupby, pairwise
 from math import inf
 from pathlib import Path
@@ -36,10 +33,9 @@ from msgspec.structs import replace
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.properties import STORE_ORDER, PropertyDeclaration
-from hacore.node.trace.format import LineSeries, recorded_timing, restore_defaults
+from hacore.node.trace.format import HARDWARE_EVENTS_FILE
+from hacore_lab.trace_check.decoding import SeriesExpander, recorded_timing, restore_defaults
 
-HARDWARE_EVENTS_FILE = "events.jsonl"
-"""The log of a local cluster's emulated hardware: watchdog resets, and nodes that were switched on or off."""
 NODE_DOWN_EVENTS = frozenset({"watchdog_reset", "node_died", "node_off", "power_off", "power_reset"})
 """Hardware events after which nothing runs on the node."""
 
@@ -174,7 +170,7 @@ def decode_line(text: bytes) -> dict[str, Any] | None:
 
 def decode_lines(content: bytes) -> NumberedLines:
     """Yield the number and the fields of each line of a file, with deltas expanded and defaults restored."""
-    series = LineSeries()
+    series = SeriesExpander()
     for number, text in enumerate(content.split(b"\n"), 1):
         if not text:
             continue
@@ -184,51 +180,31 @@ def decode_lines(content: bytes) -> NumberedLines:
         yield number, fields
 
 
-def read_traces(paths: Iterable[Path], decode: Callable[[bytes], NumberedLines] = decode_lines) -> Traces:
-    """Read files, and all traces below directories. Raises TraceError if there are none.
-
-    ``decode`` provides the lines of a file, and may select some of them.
-    """
+def read_traces(paths: Iterable[Path]) -> Traces:
+    """Read files, and all traces below directories. Raises TraceError if there are none."""
     traces = Traces()
     files = list({file.resolve(): file for path in paths for file in find_files(path)}.values())
     if not files:
         raise TraceError("there are no traces: name files, or a directory with NODE/trace/DAEMON.jsonl below it")
     hardware = []
     # Decoding takes seconds. If files were read in between, the daemons of the first ones would seem to have stopped.
-    contents = {path: _read_bytes(path) for path in files}
+    contents = {path: path.read_bytes() for path in files}
     for path in files:
         if path.name == HARDWARE_EVENTS_FILE:
-            hardware += list(_read_events(path, decode(contents.pop(path))))
+            hardware += list(_read_events(path, decode_lines(contents.pop(path))))
         else:
-            _read_file(path, decode(contents.pop(path)), traces)
+            _read_file(path, decode_lines(contents.pop(path)), traces)
     if not traces.by_daemon:
         raise TraceError(f"there are no lines of daemons in {', '.join(map(str, files[:3]))}")
     traces.hardware = [_with_boot(traces, line) for line in hardware]
     return traces
 
 
-def open_file(path: Path) -> BufferedIOBase:
-    """Open a trace file, or its compressed copy."""
-    return gzip.open(path) if path.suffix == ".gz" else path.open("rb")
-
-
-def _read_bytes(path: Path) -> bytes:
-    try:
-        with open_file(path) as file:
-            return file.read()
-    except (EOFError, zlib.error, gzip.BadGzipFile) as problem:
-        raise TraceError(f"{path} is damaged: {problem}") from None
-
-
 def find_files(path: Path) -> Sequence[Path]:
-    """Return the trace files of a path, each rotated file before its successor.
-
-    The copies of an incident repeat lines of other files, so they count only if their own directory is named.
-    """
+    """Return the trace files of a path, each rotated file before its successor."""
     if not path.is_dir():
         return [path]
     found = {*path.rglob("trace/*.jsonl"), *path.rglob("trace/*.jsonl.1"), *path.rglob(HARDWARE_EVENTS_FILE)}
-    found |= {*path.glob("*.jsonl.gz")}
     return sorted(found, key=lambda file: (str(file).removesuffix(".1"), file.suffix != ".1"))
 
 

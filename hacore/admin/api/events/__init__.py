@@ -1,1 +1,0 @@
-"""Recent events, their explanations, and the states of the daemons, from the cluster's history and the traces."""

@@ -1,0 +1,138 @@
+"""Turn the fields of trace lines into values again: the reverse of :mod:`hacore.node.trace.format`."""
+
+from __future__ import annotations
+
+import zlib
+from dataclasses import MISSING
+from typing import Any
+
+import msgspec
+
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import (
+    Accepted,
+    Committed,
+    Conflict,
+    LeaseMessage,
+    Message,
+    Observation,
+    Outcome,
+    PowerOutcome,
+    Refused,
+    ServiceFacts,
+    Snapshot,
+    Unavailable,
+)
+from hacore.node.trace.format import DEFAULTS, FIELDS_WITH_DEFAULTS
+
+ANSWER_KINDS = {
+    kind.__name__: kind
+    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable)
+}
+"""Kinds of answers that are written with the kind's name."""
+ROUNDING_S = 2e-6
+"""By how much rounding may change the difference of two recorded times."""
+
+
+def recorded_timing(begin: dict[str, Any]) -> Timing:
+    """Return the timing that :func:`process_start` has recorded."""
+    return Timing(**begin["timing"])
+
+
+def as_recorded(value: object) -> Any:
+    """Return a value as a reader of the trace gets it: with lists and dictionaries in place of other containers."""
+    return msgspec.json.decode(msgspec.json.encode(value))
+
+
+_ANSWER_TYPES: dict[str, Any] = {
+    "CollectAgreements": tuple[LeaseMessage, ...],
+    "CollectLeaseRequests": tuple[LeaseMessage, ...],
+    "CollectOutcomes": tuple[Outcome, ...],
+    "CollectPowerOutcomes": tuple[PowerOutcome, ...],
+    "DescribeServices": dict[str, ServiceFacts],
+    "FindResetReasons": tuple[str, ...],
+    "FindServices": tuple[Outcome, ...],
+    "FindCopies": tuple[Outcome, ...],
+    "PendingSignals": frozenset[str],
+}
+
+
+def decode_answer(kind: str, raw: Any) -> Any:
+    """Decode the recorded answer to a request of this kind. Raises ValidationError."""
+    if kind in _ANSWER_TYPES:
+        return msgspec.convert(raw, _ANSWER_TYPES[kind])
+    if isinstance(raw, dict) and len(raw) == 1:
+        ((name, value),) = raw.items()
+        if name in ANSWER_KINDS:
+            return msgspec.convert(value, ANSWER_KINDS[name])
+    return raw
+
+
+_RECORDED_DEFAULTS = {
+    kind: as_recorded({name: value for name, value in defaults.items() if value is not MISSING})
+    for kind, defaults in DEFAULTS.items()
+}
+
+
+def restore_defaults(line: dict[str, Any]) -> None:
+    """Add the defaults that :func:`make_short_line` omits to a decoded line, which may be malformed."""
+    for name, kind in FIELDS_WITH_DEFAULTS.get(str(line.get("request")), {}).items():
+        if name in line:
+            line[name] = _with_defaults(line[name], kind)
+
+
+def _with_defaults(value: object, kind: type) -> object:
+    if isinstance(value, list):
+        return [_with_defaults(item, kind) for item in value]
+    return _RECORDED_DEFAULTS[kind] | value if isinstance(value, dict) else value
+
+
+class SeriesExpander:
+    """Restores the whole lines from the deltas that a :class:`hacore.node.trace.format.LineSeries` has written."""
+
+    def __init__(self) -> None:
+        self._bases: dict[str, tuple[int, dict[str, Any]]] = {}
+        """The checksum and the content of the last line, by series."""
+
+    def expand(self, text: bytes, line: dict[str, Any]) -> dict[str, Any]:
+        """Return the whole line for a text and its decoded form. Lines share their unchanged parts.
+
+        The result still has its ``delta`` if that is malformed, or if the base is missing or damaged.
+        """
+        if "series" not in line:
+            return line
+        series = str(line["series"])
+        checksum, base = self._bases.pop(series, (None, {}))
+        whole = {key: value for key, value in line.items() if key not in {"series", "base", "delta"}}
+        if "delta" in line:
+            if checksum is None or line.get("base") != checksum:
+                return line
+            try:
+                whole |= _apply_delta({key: value for key, value in base.items() if key not in whole}, line["delta"])
+            except (KeyError, TypeError, OverflowError):
+                return line
+        self._bases[series] = zlib.crc32(text), whole
+        return whole
+
+
+def _apply_delta(base: object, delta: object) -> dict[str, Any]:
+    """Return a changed copy of an object. Raises KeyError, TypeError or OverflowError if the delta does not fit."""
+    if not isinstance(base, dict) or not isinstance(delta, dict):
+        raise TypeError("a delta and its base must be objects")
+    result, added = dict(base), []
+    for key, change in delta.items():
+        match change:
+            case []:
+                del result[key]
+            case [value] if key in base:
+                result[key] = value
+            case [value, position] if key not in base:
+                added.append((position, key, value))
+            case _:
+                result[key] = _apply_delta(base[key], change)
+    if not added:
+        return result
+    items = list(result.items())
+    for position, key, value in added:
+        items.insert(position, (key, value))
+    return dict(items)

@@ -1,0 +1,119 @@
+"""Check NoNeedlessReset: a watchdog resets only a node that was marked for fencing, or on which something had failed.
+
+On a healthy node, each daemon runs a round at least every ``heartbeat_s``, the store and the multiplexer answer in
+time, and processes end only on request. Only the log of emulated hardware shows resets.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from hacore.core.documents.schema import STATUS
+from hacore.core.documents.validation import valid_value
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
+from hacore.core.protocol.properties import NO_NEEDLESS_RESET
+from hacore_lab.trace_check.reader import (
+    NODE_DOWN_EVENTS,
+    Line,
+    MergedTrace,
+    ProcessRun,
+    TimedLine,
+    TraceProblem,
+    Traces,
+)
+
+LOOKBACK_S = 60.0
+"""An earlier failure justifies no reset."""
+JUST_BEFORE_S = 0.05
+"""How long before a sign of the node's health another process may have written its last line."""
+SLOW_CALL_FRACTION = 0.5
+"""A call that takes more than this part of its timeout counts as slow."""
+WATCHDOG_REQUESTS = frozenset({"OpenWatchdog", "KeepAlive"})
+STORE_REQUESTS = frozenset({"Read", "Transact"})
+UNBOUNDED_REQUESTS = frozenset({"FindResetReasons", "KillServices", "EndOrphans"})
+"""They wait for other processes, so a long wait for their answers is no pause."""
+
+
+def find_needless_resets(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]:
+    """Yield the resets of nodes on which nothing had failed, and which no master had marked since their last end."""
+    times = {moment.line.place: moment.at for moment in order.moments}
+    earlier = defaultdict[str, list[TimedLine]](list)
+    marked, marked_since_down = set[str](), set[str]()
+    for moment in order.moments:
+        line = moment.line
+        if line.commit_revision and STATUS in line.fields["writes"]:
+            status = valid_value(STATUS, line.fields["writes"][STATUS]) or {}
+            before, marked = marked, {node for node, state in status.get("nodes", {}).items() if state == "fence"}
+            marked_since_down |= marked - before
+        elif _is_node_down(line):
+            is_unrequested = line.fields["event"] == "watchdog_reset" and line.node not in marked_since_down
+            if is_unrequested and not _has_failed(traces, times, earlier[line.node], moment):
+                yield TraceProblem.at(
+                    NO_NEEDLESS_RESET, f"{line.node} was reset, although nothing on it had failed", line
+                )
+            marked_since_down.discard(line.node)
+        earlier[line.node].append(moment)
+
+
+def _is_node_down(line: Line) -> bool:
+    return line.daemon == "hardware" and line.fields["event"] in NODE_DOWN_EVENTS
+
+
+def _has_failed(traces: Traces, times: dict[str, float], earlier: Sequence[TimedLine], reset: TimedLine) -> bool:
+    """Return whether something has failed on a node between its last signs of health and its reset.
+
+    ``times`` has the time of each line by its place, and ``earlier`` the node's lines before the reset.
+    """
+    node, begin = reset.line.node, reset.at - LOOKBACK_S
+    deadlines = [
+        moment
+        for moment in earlier
+        if moment.line.request in WATCHDOG_REQUESTS and moment.line.answer("Accepted") is not None
+    ]
+    if deadlines:
+        last = deadlines[-1]
+        if reset.at - last.at < last.line.fields["deadline_s"] - last.line.t:
+            return True  # the multiplexer has stopped feeding the watchdog before the LRM's deadline
+        written = {key: it.at for it in earlier if it.line.commit_revision for key in it.line.fields["writes"]}
+        healthy_at = min(last.at, *(written.get(key, last.at) for key in (agent_lock_key(node), heartbeat_key(node))))
+        begin = max(begin, healthy_at - JUST_BEFORE_S)
+    if any(_is_node_down(moment.line) and moment.at >= begin for moment in earlier):
+        return True  # an emulated watchdog keeps counting without power
+    for daemon in ("lrm", "crm", "watchdog"):
+        runs = [run for run in traces.by_daemon.get((node, daemon), []) if times[run.lines[0].place] < reset.at]
+        for run in runs:
+            ended_at = times[run.lines[-1].place]
+            if begin <= ended_at and _has_died(run, reset.at - ended_at, is_replaced=run is not runs[-1]):
+                return True
+            steps = pairwise(line for line in run.lines if line.worker is None and daemon != "watchdog")
+            recent = (step for step in steps if times[step[1].place] > begin and times[step[0].place] < reset.at)
+            if any(_is_failed_step(run.timing or Timing(), *step) for step in recent):
+                return True
+    return False
+
+
+def _has_died(run: ProcessRun, silent_s: float, *, is_replaced: bool) -> bool:
+    """Return whether a process was killed or frozen. It has written no line for ``silent_s``."""
+    table, timing = TABLES[run.daemon], run.timing or Timing()
+    states = [line.fields["to"] for line in run.lines if line.row in table.by_id] or [table.initial]
+    state = table.states_by_name.get(states[-1])
+    if state and state.final:
+        return False
+    if run.daemon == "watchdog":  # it writes no lines while it is idle, and may exit whenever it has no clients
+        return is_replaced and states[-1] != "closed"
+    return is_replaced or silent_s > 2 * timing.heartbeat_s + timing.call_timeout_s + timing.max_call_s
+
+
+def _is_failed_step(timing: Timing, previous: Line, line: Line) -> bool:
+    """Return whether a line shows a failed or slow call, a refusal of the multiplexer, or a pause of its process."""
+    took_s = line.t - previous.t
+    if line.request in STORE_REQUESTS:
+        return line.answer("Unavailable") is not None or took_s > SLOW_CALL_FRACTION * timing.call_timeout_s
+    if line.request in WATCHDOG_REQUESTS and line.answer("Refused") is not None:
+        return True
+    max_wait_s = {"": 0.0, "PendingSignals": timing.heartbeat_s}.get(line.request, timing.call_timeout_s)
+    return line.request not in UNBOUNDED_REQUESTS and took_s > max_wait_s + timing.call_timeout_s
