@@ -30,14 +30,14 @@ from hacore.core.protocol import properties
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.node.config.directory import timing_of
 from hacore.node.config.store_backends import EtcdBackend
-from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS
-from hacore_lab.pve.pve_tables import pve_timing
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import advance
+from model_check.pve_rows.pve_tables import pve_timing
+from tests.pve.pve_simulator import PveSimulator
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0
@@ -288,7 +288,8 @@ class DowntimeMeter:
 
 def start_healthy_cluster(seed: int, profile: str) -> Simulator:
     """Return a cluster whose services all run, at a random moment of a round."""
-    sim = Simulator(seed, nodes=NODES, timing=TIMINGS[profile], **(SIMULATOR_OPTIONS if profile == "pve" else {}))
+    make_simulator = PveSimulator if profile == "pve" else Simulator
+    sim = make_simulator(seed, nodes=NODES, timing=TIMINGS[profile])
     sim.boot_s, sim.adapts_timeouts = BOOT_S, True
     if profile == "pve":
         sim.checker.disabled_properties = PVE_VIOLATIONS

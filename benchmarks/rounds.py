@@ -42,9 +42,9 @@ from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore.services import describe_service
-from hacore_lab.pve.lockstep_simulator import LockstepSimulator
 from hacore_lab.sim.scenario_format import read_scenario
-from hacore_lab.sim.simulator_core import first_difference
+from tests.pve.compare_events import first_difference
+from tests.pve.lockstep_simulator import LockstepSimulator
 
 SIZES = ((3, 1000), (20, 5000), (50, 20000))
 """Pairs of the number of nodes and the number of services."""

@@ -18,10 +18,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.cli.options import json_option, needs_extra, no_cache_option, tables_option
+from hacore.admin.cli.options import json_option, needs_extra
 from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, progress_bar
 from hacore.core.protocol.catalog import TABLES, declared_names, export
 from hacore.core.protocol.table import Row, Table
+from hacore_lab.cli.lab_options import no_cache_option, tables_option
 from model_check.report.symbol_lookup import find_places
 
 if TYPE_CHECKING:
@@ -387,10 +388,10 @@ def _prove(
 
 
 def _explain(name: str, as_json: bool) -> int:
-    from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
     from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render
+    from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
     from model_check.report.outcome import Verdict
 
     protocols = (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)

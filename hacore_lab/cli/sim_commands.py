@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from hacore.admin.cli.options import json_option, tables_option, trace_option
+from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import print_above_bar, print_json, progress_bar
+from hacore_lab.cli.lab_options import tables_option, trace_option
 
 if TYPE_CHECKING:
     from hacore_lab.sim.scenario_format import Scenario
@@ -58,7 +58,6 @@ Examples:
   hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
   hacore sim faults --seeds 50 --kind all                      also faults that last for ever, rules and checks
   hacore sim faults --seeds 100 --around lrm.lost.quit --tables mine.json        test a changed row
-  hacore sim faults --seeds 20 --profile pve      the protocol of Proxmox VE HA
 
 \b
 Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
@@ -74,7 +73,6 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
 @click.option(
     "--minutes", type=click.FloatRange(0), default=1.0, show_default=True, help="Simulated minutes per cluster."
 )
-@click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
 @click.option("--pair", is_flag=True, help="Simulate two machines without a witness, which take over the store.")
 @click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
 @click.option("--around", metavar="ROW", help="Target the faults at this row.")
@@ -97,23 +95,19 @@ def faults(
     from model_check.background import background_pool
     from model_check.checks.table_loader import load_tables
 
-    if tables and options["profile"] != "hacore":
-        raise click.UsageError("--tables and --profile exclude each other")
     if around and options["kinds"]:
         raise click.UsageError("--around and --kind exclude each other")
-    if options["pair"] and options["profile"] != "hacore":
-        raise click.UsageError("--pair and --profile exclude each other")
     options["nodes"] = 2 if options["pair"] else options["nodes"]
     report = {"first_seed": seed, "seeds": seeds, "around": around, **options, "tables": str(tables or "")}
-    profile, numbers = options.pop("profile"), range(seed, seed + seeds)
+    numbers = range(seed, seed + seeds)
     own_tables = partial(load_tables, tables) if tables else None
-    campaign = Campaign(**options, load_profile=partial(_load_profile, profile), load_tables=own_tables, trace=trace)
+    campaign = Campaign(**options, load_tables=own_tables, trace=trace)
     if campaign.kinds:
         campaign.check_kinds()
     if around:
         campaign.aim_at(around)
     if not as_json:
-        click.echo("\n".join(campaign.describe(numbers, str(tables or profile))))
+        click.echo("\n".join(campaign.describe(numbers, str(tables or "hacore"))))
     results = []
     with background_pool(CAMPAIGN_PROCESSES) as pool, progress_bar(seeds) as advance:
         for result in campaign.run(numbers, pool):
@@ -143,12 +137,6 @@ def faults(
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 
 
-def _load_profile(name: str) -> Mapping[str, Any]:
-    from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS
-
-    return SIMULATOR_OPTIONS if name == "pve" else {}
-
-
 @click.group(short_help="Simulate clusters: scenarios and random faults.")
 def sim() -> None:
     """Simulate clusters, in simulated time, with the same daemons and tables as on real nodes."""
@@ -164,20 +152,17 @@ each following list 100 s later. A minimal example:
    "services": {"vm:101": {"node": "node3", "state": "started"}},
    "commands": [["power node1 on", "power node2 on", "power node3 on"], ["power node3 off"]]}
 
-With the profile hacore, clocks drift and every operation takes time; --seed determines how much. Every safety property
-is checked after every event, and after the last command the cluster must converge: services that are requested started
-run where they may, and no others run. With the profile pve, the daemons behave like those of Proxmox VE HA and run one
-after the other; violated properties are reported at the end. See docs/simulation.md.
+Clocks drift and every operation takes time; --seed determines how much. Every safety property is checked after every
+event, and after the last command the cluster must converge: services that are requested started run where they may,
+and no others run. See docs/simulation.md.
 
 \b
 Examples:
   hacore sim run failover.json
   hacore sim run failover.json --seed 7 --events out.jsonl     also write the events to a file
-  hacore sim run failover.json --profile pve --check           compare with the expected events
 
 \b
-Exit codes: 0 success; 1 the events differ from the expected ones (--check); 2 invalid scenario or usage;
-  12 a safety property was violated; 13 the cluster did not converge.
+Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not converge.
 """
 
 
@@ -186,33 +171,26 @@ class RunResult:
     """The result of a run."""
 
     scenario: str
-    profile: str
     seed: int
     ended_s: float = 0.0
     events: int = 0
-    difference: str = ""
-    """The first difference from the expected events."""
     violation: str = ""
     not_converged: str = ""
     log: str = ""
     """The last log lines before a violation."""
-    pve_violations: dict[str, str] = field(default_factory=dict)
-    """The violations of a run with the profile pve, by the property's name."""
 
     @property
     def exit_code(self) -> int:
         if self.violation:
             return EXIT_UNSAFE
-        if self.not_converged:
-            return EXIT_NOT_CONVERGED
-        return 1 if self.difference else 0
+        return EXIT_NOT_CONVERGED if self.not_converged else 0
 
     def summary(self) -> str:
         if self.violation:
             return f"SAFETY VIOLATION: {self.violation}"
         if self.not_converged:
             return f"DID NOT CONVERGE: {self.not_converged}"
-        return self.difference or f"ok: {self.events} events in {self.ended_s:.0f} s"
+        return f"ok: {self.events} events in {self.ended_s:.0f} s"
 
 
 sim.add_command(faults)
@@ -220,22 +198,18 @@ sim.add_command(faults)
 
 @sim.command(help=RUN_HELP, short_help="Simulate one scenario.")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--profile", type=click.Choice(["hacore", "pve"]), default="hacore", show_default=True)
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Determines delays and clocks.")
-@click.option("--check", is_flag=True, help="With --profile pve: compare with the events that FILE expects.")
 @click.option("--events", "out", type=click.Path(path_type=Path), metavar="OUT", help="Write events as JSON lines.")
 @trace_option
 @json_option
-def run(
-    file: Path, *, profile: str, seed: int, check: bool, out: Path | None, trace: Path | None, as_json: bool
-) -> None:
+def run(file: Path, *, seed: int, out: Path | None, trace: Path | None, as_json: bool) -> None:
     from hacore_lab.sim.scenario_format import ScenarioError, read_scenario
     from hacore_lab.sim.simulator_core import format_event
 
     try:
         scenario = read_scenario(file)
-        result = RunResult(scenario.name or file.stem, profile, seed)
-        events = _run_pve(scenario, result, check) if profile == "pve" else _run_hacore(scenario, result, trace)
+        result = RunResult(scenario.name or file.stem, seed)
+        events = _simulate(scenario, result, trace)
     except ScenarioError as problem:
         click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
         sys.exit(2)
@@ -247,19 +221,13 @@ def run(
     else:
         for event in events.entries:
             click.echo(format_event(event))
-        _print_result(result)
+        if result.log:
+            click.echo(f"\nThe last log lines:\n{result.log}\n")
+        click.echo(result.summary())
     sys.exit(result.exit_code)
 
 
-def _print_result(result: RunResult) -> None:
-    if result.log:
-        click.echo(f"\nThe last log lines:\n{result.log}\n")
-    for name, text in result.pve_violations.items():
-        click.echo(f"Proxmox VE HA violates {name}: {text}")
-    click.echo(result.summary())
-
-
-def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
+def _simulate(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
     from hacore_lab.sim.scenario_runner import ScenarioRun
     from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
     from hacore_lab.sim.trace_writer import write_traces
@@ -274,17 +242,6 @@ def _run_hacore(scenario: Scenario, result: RunResult, trace: Path | None) -> Ev
         result.not_converged = str(problem)
     result.ended_s = round(scenario_run.sim.now, 3)
     return scenario_run.sim.events
-
-
-def _run_pve(scenario: Scenario, result: RunResult, check: bool) -> EventLog:
-    from hacore_lab.pve.lockstep_simulator import LockstepSimulator
-    from hacore_lab.sim.simulator_core import first_difference
-
-    simulator = LockstepSimulator(scenario)
-    events = simulator.run()
-    result.ended_s, result.pve_violations = simulator.hardware.now_s, simulator.hardware.violation_log.violations
-    result.difference = first_difference(scenario.expect, events.entries) if check else ""
-    return events
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")

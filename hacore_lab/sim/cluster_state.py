@@ -45,11 +45,6 @@ class MemoryStore:
         self.documents.update({key: Document(value, self.revision) for key, value in writes.items()})
         return Committed(self.revision)
 
-    def expire_lock(self, key: str, revision: int) -> None:
-        """Free a lock, unless it was written since this revision, as the cluster file system of Proxmox VE does."""
-        if self[key].revision == revision:
-            self.documents[key] = Document({**self[key].value, "owner": ""}, revision)
-
 
 GROUP_PARTS = ("ocf:address", "ocf:disk", "unit:server")
 """The parts of each group, in start order."""

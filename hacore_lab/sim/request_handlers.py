@@ -675,36 +675,30 @@ class RequestHandler:
             return False, stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
-    def _move_away(self, worker: SimProcess, request: Migrate) -> bool:
-        """Move a service to another node."""
-        # Only the tables of Proxmox VE HA, to which each service is one guest, move a group as a whole.
-        operations = self._get_operations(worker)
-        if not request.sid.startswith("group:"):
-            return operations.migrate(request)
-        if has_moved := self.sim.services.move(worker.node.name, request.sid):
-            operations.stop(Stop(request.sid, request.config, None))  # removes its records
-        return has_moved
+    def _move(self, worker: SimProcess, request: Migrate) -> bool:
+        """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""
+        is_running = request.sid in worker.node.running
+        has_data_to_send = not request.live and request.sid in self.sim.services.with_local_data
+        if not (is_running or has_data_to_send) or not self._get_operations(worker).migrate(request):
+            return False
+        self._arrive(worker, request, is_running=request.live or (is_running and survives_migration(request.sid)))
+        return True
+
+    def _arrive(self, worker: SimProcess, request: Migrate, *, is_running: bool) -> None:
+        target = self.sim.nodes[request.target]
+        self.sim.log(worker, f"MOVES {request.sid} to {target.name}")
+        if is_running:
+            target.running.add(request.sid)
+            self.sim.checker.on_service_running(target, request.sid)
 
     def _migrate(self, process: SimProcess, request: Migrate) -> tuple[bool, Any]:
         target = self.sim.nodes[request.target]
         boot = target.boot_number
 
         def move() -> bool:
-            reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
-            is_data_only = not request.live and request.sid not in process.node.running
-            may_be_down = is_data_only and (
-                self.sim.stops_cold_moves or request.sid in self.sim.services.with_local_data
-            )
-            if not reachable or not (may_be_down or request.sid in process.node.running):
-                return False
+            is_reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
             lacks_image = request.live and (target.name, request.sid) in self.sim.services.missing_images
-            if lacks_image or not self._move_away(process, request):
-                return False
-            self.sim.log(process, f"MOVES {request.sid} to {target.name}")
-            if request.live or (survives_migration(request.sid) and not (self.sim.stops_cold_moves or is_data_only)):
-                target.running.add(request.sid)
-                self.sim.checker.on_service_running(target, request.sid)
-            return True
+            return is_reachable and not lacks_image and self._move(process, request)
 
         if request.live and request.sid in self.sim.services.stalling:
             self.sim.services.stalling.remove(request.sid)

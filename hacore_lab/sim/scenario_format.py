@@ -52,10 +52,12 @@ class NodeAtStart(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ServiceAtStart(ServiceConfig, forbid_unknown_fields=True, omit_defaults=True):
-    """The configuration of a service. Two fields follow the format of Proxmox VE HA."""
+    """The configuration of a service. Three fields follow the format of Proxmox VE HA."""
 
     state: str = "disabled"
     failback: int = 1  # type: ignore[assignment] # scenario files have 0 or 1
+    max_relocate: int = 1
+    """Has no effect, because hacore never gives up on a failed start."""
 
 
 class ServiceLoad(msgspec.Struct, omit_defaults=True):
@@ -102,6 +104,7 @@ def initial_documents(scenario: Scenario) -> dict[str, JSON]:
 
 def _to_resource(service: ServiceAtStart) -> Resource:
     fields: dict[str, Any] = {**msgspec.structs.asdict(service), "failback": bool(service.failback)}
+    del fields["max_relocate"]
     return Resource(**fields)
 
 

@@ -383,7 +383,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
         return Software((_find_service(sid, config),))
 
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
-        return self._services.find_lock(_find_service(sid, config)) if self._sim.finds_locks else None
+        return self._services.find_lock(_find_service(sid, config))
 
     def abort_operation(self, sid: str, config: Config) -> None:
         """Abort the operation, which removes its lock."""
@@ -401,7 +401,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
     def has_local_data(self, sid: str, config: Config) -> bool:
         if sid in self._services.pinned:
             raise MoveFailedError(f"{sid}: its data cannot be moved")
-        return self._sim.finds_locks and sid in self._services.with_local_data
+        return sid in self._services.with_local_data
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         return self._services.move(self.node, sid)

@@ -94,16 +94,7 @@ class Simulator(SimulatorCore):
         lrm: type[Lrm] = Lrm,
         mux: type[WatchdogMux] = WatchdogMux,
         worker: type[Worker] = Worker,
-        stops_cold_moves: bool = False,
-        finds_locks: bool = True,
-        expires_locks: bool = False,
-        resets_on_any_fault: bool = False,
     ) -> None:
-        """``stops_cold_moves``: a move that is not requested to be live stops the service, which may also be down.
-        ``finds_locks``: a probe reports the lock of a service, and whether its data is local.
-        ``expires_locks``: the store frees a lock that was not written for its lifetime. ``resets_on_any_fault``: a
-        failed call to the store or one killed daemon justifies a reset.
-        """
         names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
         super().__init__(seed, names, timing or Timing())
         self.timings = dict.fromkeys(self.nodes, self.timing)
@@ -124,8 +115,6 @@ class Simulator(SimulatorCore):
         """The settings that an operator must keep."""
         self.ends_slow_shutdowns = True
         """Whether an operator powers off a node whose shutdown does not end."""
-        self.stops_cold_moves, self.expires_locks = stops_cold_moves, expires_locks
-        self.finds_locks, self.resets_on_any_fault = finds_locks, resets_on_any_fault
         self.checker: SafetyChecker = SafetyChecker(self)
         self.replicas = Replicas(self, tables)
         self.handler = RequestHandler(self, self.replicas)
@@ -529,10 +518,6 @@ class Simulator(SimulatorCore):
         if isinstance(answer, Committed):
             self.checker.on_commit(process, request.writes, before, token)
             keys = tuple(request.writes)
-            for key in keys:
-                if self.expires_locks and key.startswith("lock/"):
-                    expire = partial(self.store.expire_lock, key, answer.revision)
-                    self.schedule(request.writes[key]["lifetime_s"], expire)
             for node in self.nodes.values():
                 for each in node.daemons.values():
                     if each.sleep and _matches_any(keys, each.sleep.wake_on) and self.can_reach_store(node):

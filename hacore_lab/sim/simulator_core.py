@@ -24,17 +24,6 @@ from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 
 Event: TypeAlias = dict[str, Any]
 
-COMPARED_EVENTS = frozenset(
-    """
-    daemon_state lock_acquired lock_released daemon_killed daemon_exit node_state node_removed service_added
-    service_removed service_state fence_started fence_done service_recovered recovery_blocked service_unlocked
-    start_node_selected rebalance failback disarmed rearmed service_starting service_started start_failed start_retried
-    start_given_up service_stopping service_stopped stop_failed move_started move_finished move_failed wrong_node
-    watchdog_reset
-    """.split()  # noqa: SIM905 - a long list is easier to read like this
-)
-"""The kinds of events that are compared. All others are informational."""
-
 
 def lock_name(key: str) -> str:
     """Return a lock's name in events."""
@@ -60,19 +49,6 @@ class EventLog:
 
 def _int_if_whole(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() else value
-
-
-def first_difference(expected: Iterable[Event], actual: Iterable[Event]) -> str:
-    """Describe the first difference between two lists of events, or return "". Additional actual fields are ignored."""
-    wanted, found = ([event for event in events if event["event"] in COMPARED_EVENTS] for events in (expected, actual))
-    for number, (one, other) in enumerate(zip(wanted, found, strict=False)):
-        if any(key not in other or str(other[key]) != str(value) for key, value in one.items()):
-            return f"event {number}:\n  expected {format_event(one)}\n  actual   {format_event(other)}"
-    if len(wanted) == len(found):
-        return ""
-    number = min(len(wanted), len(found))
-    longer, problem = (wanted, "missing") if len(wanted) > len(found) else (found, "unexpected")
-    return f"event {number}: {problem} {format_event(longer[number])} ({len(wanted)} expected, {len(found)} actual)"
 
 
 def format_event(event: Event) -> str:
@@ -164,9 +140,6 @@ class SimulatorCore(EventQueue, ABC):
     """Nodes, store, services and logs; and, as abstract methods, the control of nodes and processes."""
 
     checker: ClusterObserver
-    stops_cold_moves: bool
-    finds_locks: bool
-    resets_on_any_fault: bool
 
     def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
         super().__init__()

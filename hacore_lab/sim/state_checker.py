@@ -63,6 +63,9 @@ class ConvergenceError(AssertionError, HacoreError):
 class SafetyChecker:
     """Raises :class:`ViolationError` from the method for the event that broke a property."""
 
+    tolerated_faults = 1
+    """How many killed daemons and failed calls to the store together must not cause a reset."""
+
     def __init__(self, sim: SimulatorCore) -> None:
         self.sim = sim
         self.disabled_properties: frozenset[PropertyDeclaration] = frozenset()
@@ -198,7 +201,7 @@ class SafetyChecker:
         kills = sum(killed_s >= since_s for killed_s in node.kills_s)
         faults = kills + 1 if node.failed_call_s >= since_s else kills
         is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
-        return node.disturbed_s >= since_s or is_not_restarted or faults > (0 if self.sim.resets_on_any_fault else 1)
+        return node.disturbed_s >= since_s or is_not_restarted or faults > self.tolerated_faults
 
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})

@@ -1,7 +1,7 @@
 """Weakened protocols: what would go wrong if hacore lacked one of its safeguards.
 
 A weakened protocol consists of hacore's tables with some rows replaced, and a script: a run that violates a safety
-property. Where Proxmox VE HA has exactly such rows, they are taken from :mod:`hacore_lab.pve`.
+property. Where Proxmox VE HA has exactly such rows, they are taken from :mod:`model_check.pve_rows`.
 :mod:`model_check.proof.timing_conditions` derives for which durations the run is possible, and the explorer finds such
 a run without the script. The changes are minimal: where several safeguards prevent the same failure, all of them are
 removed.
@@ -15,8 +15,6 @@ from dataclasses import dataclass, field, replace
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
-from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore_lab.pve.substitution import RowReplacements, apply_substitutions, without_store_checks
 from model_check.language.model import Model
 from model_check.language.script import Script
 from model_check.models import build_cluster_model
@@ -35,6 +33,8 @@ from model_check.models.semantic_variants import (
     take_lock_unmarked,
     trust_agent_report,
 )
+from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
+from model_check.pve_rows.substitution import RowReplacements, apply_substitutions, without_store_checks
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ def substitute_rows(table: Table, rows: RowReplacements, *states: State) -> dict
 
 
 def pve_tables(name: str) -> dict[str, Table]:
-    """Return the tables that one of the substitutions of :mod:`hacore_lab.pve` changes."""
+    """Return the tables that one of the substitutions of :mod:`model_check.pve_rows` changes."""
     return {
         table.name: table
         for table in apply_substitutions(TABLES, SUBSTITUTIONS_BY_NAME[name]).values()

@@ -1,1 +1,1 @@
-"""What would follow if hacore did one thing as Proxmox VE HA does: verdicts on :mod:`hacore_lab.pve`, and its model."""
+"""What would follow if hacore did one thing as Proxmox VE HA does: verdicts on :mod:`model_check.pve_rows`."""

@@ -1,6 +1,6 @@
 """What would happen if hacore did one thing as Proxmox VE HA does: a verdict on each substitution.
 
-Each substitution of :mod:`hacore_lab.pve`, applied to hacore's tables by itself, violates a safety property,
+Each substitution of :mod:`model_check.pve_rows`, applied to hacore's tables by itself, violates a safety property,
 violates a liveness property, or is harmless. :mod:`model_check.checks.pve_deviations` checks these verdicts: the
 explorer finds a violating run in a small configuration, and Z3 proves most harmless ones safe for any number of nodes,
 services and masters.
@@ -16,8 +16,6 @@ from typing import Any
 from hacore.core.protocol import properties
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore_lab.pve.substitution import Substitution, apply_substitutions
 from model_check.language.model import Context, Expr
 from model_check.language.script import Script
 from model_check.models.configs import ModelConfig
@@ -43,6 +41,8 @@ from model_check.models.weakened_protocols import (
 )
 from model_check.pve.collapse_phases import collapse_phases
 from model_check.pve.semantics import with_modelled_actions
+from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
+from model_check.pve_rows.substitution import Substitution, apply_substitutions
 
 
 @dataclass(frozen=True)
@@ -285,4 +285,4 @@ DEVIATIONS: tuple[Deviation, ...] = (
     ProvedHarmless("placement reported", "Some events are repeated."),
     ProvedHarmless("highest priority only", "A service may stay down although a node could run it."),
 )
-"""In the order of the substitutions in :mod:`hacore_lab.pve`."""
+"""In the order of the substitutions in :mod:`model_check.pve_rows`."""

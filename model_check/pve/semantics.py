@@ -9,12 +9,12 @@ from functools import partial
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import lrm_table
 from hacore.core.protocol.tables.service_table import NEW_REQUEST_ID
-from hacore_lab.pve import substitution
 from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
 from model_check.models.lrm import LrmSemantics, involves_node
 from model_check.models.master_plans import MasterPlans
 from model_check.models.rows import UNKNOWN, Choice, Truth, unknown_if
+from model_check.pve_rows import substitution
 
 
 class _UnguardedTargets(LrmSemantics):

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
-from hacore_lab.pve.pve_tables import PVE_TABLES
 from model_check.checks.runner import lint_tables
 from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
+from model_check.pve_rows.pve_tables import PVE_TABLES
 from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 

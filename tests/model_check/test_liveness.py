@@ -10,7 +10,6 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Table
 from hacore.core.protocol.tables import lrm_table, service_table
-from hacore_lab.pve.substitution import RowReplacements
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,
@@ -32,6 +31,7 @@ from model_check.models.liveness import (
     QUICK_PROPERTIES,
 )
 from model_check.models.weakened_protocols import substitute_rows
+from model_check.pve_rows.substitution import RowReplacements
 from model_check.report.outcome import Check, Verdict
 
 CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}

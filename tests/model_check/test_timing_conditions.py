@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import crm_table, lrm_table
-from hacore_lab.pve.substitution import without_store_checks
 from model_check.explore import explore
 from model_check.language import model as lang
 from model_check.language import script
@@ -31,6 +30,7 @@ from model_check.proof.timing_conditions import (
     render,
     timing_condition,
 )
+from model_check.pve_rows.substitution import without_store_checks
 
 WEAKENED_BY_NAME = {protocol.name: protocol for protocol in (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)}
 NODE = Domain("Node", 2)

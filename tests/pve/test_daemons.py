@@ -1,4 +1,4 @@
-"""The daemons of the profile ``pve``, outside the lockstep simulator."""
+"""The daemons that imitate Proxmox VE HA, outside the lockstep simulator."""
 
 from collections import Counter
 from pathlib import Path
@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.requests import Document, Snapshot
-from hacore_lab.pve.pve_daemons import SIMULATOR_OPTIONS, RestartableTracker
 from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from tests.pve.pve_daemons import RestartableTracker
+from tests.pve.pve_simulator import PveSimulator
 
 PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
 
@@ -24,9 +25,22 @@ def test_restarted_timers_count_from_now_until_a_change_is_seen() -> None:
     assert not tracker.has_changed_within("key", 5.0, 121.0)
 
 
+def make_pve_run(seed: int, duration_s: float) -> FaultRun:
+    run = FaultRun(seed, assign_round_robin(4, 3), duration_s, make_simulator=PveSimulator)
+    run.checks_operation = False
+    return run
+
+
+def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
+    failure = find_failure(make_pve_run(17, 12.0))
+    assert failure is not None
+    assert failure.name == "ServicesGuarded"
+    assert find_failure(FaultRun(17, assign_round_robin(4, 3), 12.0)) is None
+
+
 @pytest.mark.slow
 def test_pve_tables_fail_as_documented() -> None:
-    runs = [find_failure(FaultRun(seed, assign_round_robin(4, 3), 60.0, **SIMULATOR_OPTIONS)) for seed in range(40)]
+    runs = [find_failure(make_pve_run(seed, 60.0)) for seed in range(40)]
     found = Counter(failure.name for failure in runs if failure)
     assert set(found) == {"ServicesGuarded", "OneMaster", "Converges"}
     counts = ", ".join(f"{number} by `{name}`" for name, number in sorted(found.items()))

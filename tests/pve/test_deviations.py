@@ -7,7 +7,6 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import service_table
-from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import StallSearch
 from model_check.checks.pve_deviations import check_deviation
@@ -24,6 +23,7 @@ from model_check.pve.deviations import (
     StallingDeviation,
     UnsafeDeviation,
 )
+from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.report.outcome import Verdict
 from tools.pages.pve_deviations import PAGE_PATH, render_page
 

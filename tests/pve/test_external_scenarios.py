@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore_lab.pve.lockstep_simulator import LockstepSimulator
 from hacore_lab.sim.scenario_format import read_scenario
-from hacore_lab.sim.simulator_core import first_difference
+from tests.pve.compare_events import first_difference
+from tests.pve.lockstep_simulator import LockstepSimulator
 from tests.simulation.simulator.scenarios import each_scenario, run_with_hacore
 
 DIRECTORY = Path(os.environ.get("HACORE_TEST_SCENARIOS") or Path(__file__).parents[3] / "shared" / "scenarios")

@@ -9,9 +9,9 @@ import pytest
 
 from hacore.core.daemons import assignments
 from hacore.core.protocol.requests import Job
-from hacore_lab.pve import lockstep_simulator as module
-from hacore_lab.pve.lockstep_simulator import LockstepSimulator
 from hacore_lab.sim.scenario_format import ScenarioError
+from tests.pve import lockstep_simulator as module
+from tests.pve.lockstep_simulator import LockstepSimulator
 from tests.simulation.simulator.make_scenario import make_scenario
 
 

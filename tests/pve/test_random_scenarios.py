@@ -1,4 +1,7 @@
-"""Random scenarios with the profile ``pve``: every run ends, and no service runs on two nodes. There are no disarms."""
+"""Random scenarios with the imitation of Proxmox VE HA: every run ends, and no service runs on two nodes.
+
+There are no disarms.
+"""
 
 from collections.abc import Iterator
 from unittest.mock import patch
@@ -6,9 +9,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from hacore_lab.pve.lockstep_simulator import DaemonSlot, LockstepSimulator
 from hacore_lab.sim.cluster_state import Services
 from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
+from tests.pve.lockstep_simulator import DaemonSlot, LockstepSimulator
 from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
 
 

@@ -1,4 +1,4 @@
-"""With the profile ``pve``, the project's own scenarios give their recorded events and fire every reachable row.
+"""In the imitation of Proxmox VE HA, the project's scenarios give their recorded events, and fire each reachable row.
 
 After an intended change of events, run all these tests with HACORE_TEST_REGENERATE=1, and review the changes in
 ``tests/scenarios`` before committing them.
@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore_lab.pve.pve_tables import PVE_TABLES
 from hacore_lab.sim.scenario_format import read_scenario
-from hacore_lab.sim.simulator_core import Event, first_difference
+from hacore_lab.sim.simulator_core import Event
+from model_check.pve_rows.pve_tables import PVE_TABLES
+from tests.pve.compare_events import first_difference
 from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
 

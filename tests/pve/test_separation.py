@@ -1,4 +1,4 @@
-"""The processes of a node load nothing of the profile ``pve``. The contract in pyproject.toml checks the source."""
+"""The processes of a node load neither the simulator nor the model checker, which has the rows of Proxmox VE HA."""
 
 import subprocess
 import sys
@@ -26,7 +26,7 @@ def list_loaded_modules(directory: Path, *more_commands: str) -> set[str]:
     return set(result.stdout.splitlines()[-1].split())
 
 
-def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
+def test_node_loads_no_tools(tmp_path: Path) -> None:
     modules = list_loaded_modules(tmp_path)
     assert {
         "hacore.node.runtime.supervisor",
@@ -34,9 +34,8 @@ def test_node_loads_no_module_of_the_profile(tmp_path: Path) -> None:
         "hacore.core.daemons.lrm",
         "hacore.core.manager.round",
     } <= modules
-    assert [name for name in modules if "pve" in name] == []
+    assert [name for name in modules if name.startswith(("hacore_lab.sim", "hacore_lab.cli", "model_check"))] == []
 
 
-def test_simulation_with_the_profile_loads_it(tmp_path: Path) -> None:
-    (tmp_path / "empty.json").write_text('{"nodes": {"n1": {}}, "commands": []}')
-    assert "hacore_lab.pve.pve_tables" in list_loaded_modules(tmp_path, "sim run empty.json --profile pve")
+def test_command_of_the_lab_loads_it(tmp_path: Path) -> None:
+    assert "hacore_lab.cli.protocol_commands" in list_loaded_modules(tmp_path, "tables")

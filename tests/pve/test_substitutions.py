@@ -9,8 +9,8 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Row, Table, TableError
-from hacore_lab.pve.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
-from hacore_lab.pve.substitution import Substitution, apply_substitutions, replace_facts
+from model_check.pve_rows.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
+from model_check.pve_rows.substitution import Substitution, apply_substitutions, replace_facts
 
 
 def ordered_rows(table: Table) -> list[Row]:

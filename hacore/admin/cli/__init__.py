@@ -104,6 +104,9 @@ HIDDEN = {
 """Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node`,
 `relay` and `takeover`. `hacore protocol --help` names `tables`."""
 
+SYNTHESISE = "hacore_lab.cli.shortest_timeouts:describe_minimum"
+"""The function behind `hacore timing --synthesise`. It needs the model checker, so it is loaded like a command."""
+
 COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, command in section.items()}
 
 LOCAL_DIRECTORY = Path("hacore-cluster")

@@ -6,6 +6,7 @@ import json
 import textwrap
 from contextlib import suppress
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,8 +15,9 @@ from msgspec.structs import asdict
 from hacore.admin.api.cluster_file import SETTING_TYPES
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_agents
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.admin.cli.options import dry_run_option, json_option, preset_option, timing_option, yes_option
 from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_json
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.redaction import mask_secrets
@@ -322,7 +324,6 @@ def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None
 
 if TYPE_CHECKING:
     from hacore.admin.api.timing import TimingReport
-    from model_check.proof.synthesise import Synthesis
 
 TIMING_HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
@@ -366,11 +367,11 @@ def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: f
     from hacore.admin.api.timing import has_store, preview_timing
 
     report, is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
-    minimum = _synthesise(report.timing, timing) if synthesise else None
+    minimum, lines = resolve_name(SYNTHESISE)(report.timing, timing) if synthesise else ({}, _format_report(report))
     bound_s = None if power_s is None else report.timing.failover_with_power_fencing_s(power_s)
     if as_json:
         power = {} if bound_s is None else {"failover_with_power_fencing_s": bound_s}
-        answer = _minimum_report(report.timing, minimum) if minimum else report.to_json() | power
+        answer = minimum or report.to_json() | power
         print_json({"source": "cluster" if is_of_cluster else "defaults", "overrides": timing, **answer})
         return
     store = "its store" if has_store(directory) else "etcd"
@@ -378,7 +379,7 @@ def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: f
     changes = [f"{name}={value:g}" for name, value in timing.items()]
     changed = f", with {', '.join(changes)}" if changes else ""
     click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")
-    click.echo("\n".join(_format_minimum(report.timing, minimum) if minimum else _format_report(report)))
+    click.echo("\n".join(lines))
     if bound_s is not None:
         click.echo(f"At most {bound_s:.2f} s if fence devices report within {power_s:g} s that the node is off.")
     if report.timing.election_s:
@@ -409,45 +410,4 @@ def _format_report(report: TimingReport) -> list[str]:
         *([tolerance] if timing.outage_s else []),
         f"At most {timing.failover_s:.2f} s until its services start elsewhere; "
         f"{timing.failover_with_master_s:.2f} s if the master was on that node.",
-    ]
-
-
-# ------------------------------------------------------------------------------------------------------ --synthesise
-
-
-@needs_extra("check")
-def _synthesise(timing: Timing, fixed: dict[str, Any]) -> Synthesis:
-    """Compute the shortest safe timeouts for the settings of ``timing``; values in ``fixed`` are kept."""
-    from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
-
-    return synthesise({**{name: getattr(timing, name) for name in INPUT_SETTINGS}, **fixed})
-
-
-def _minimum_report(timing: Timing, synthesis: Synthesis) -> dict[str, Any]:
-    """Return the minimum timeouts, also as exact fractions, and the ones that hacore uses."""
-    return {
-        "given": {name: getattr(timing, name) for name in synthesis.settings},
-        "reset_s": float(synthesis.reset_s),
-        "pause_s": float(synthesis.pause_s),
-        "minimum": {name: float(value) for name, value in synthesis.minimum.items()},
-        "minimum_exact": {name: str(value) for name, value in synthesis.minimum.items()},
-        "used": {name: getattr(timing, name) for name in synthesis.minimum},
-        "early_takeover": {
-            "lock_ttl_s": float(synthesis.early_takeover.lock_ttl_s),
-            "timeline": [{"at_s": float(at_s), "what": what} for at_s, what in synthesis.early_takeover.moments()],
-        },
-    }
-
-
-def _format_minimum(timing: Timing, synthesis: Synthesis) -> list[str]:
-    minima = synthesis.minimum.items()
-    rows = [("", name, f"{float(value):.6g}", f"{getattr(timing, name):.6g}") for name, value in minima]
-    return [
-        "The shortest safe timeouts for these settings, as proved by Z3:",
-        *format_columns([("", "", "minimum", "used by hacore"), *rows]),
-        "",
-        f"An LRM that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
-        "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
-        f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:",
-        *(f"  {float(at_s):9.4f}  {what}" for at_s, what in synthesis.early_takeover.moments()),
     ]

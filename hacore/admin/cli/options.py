@@ -6,8 +6,7 @@ import json
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial, wraps
-from os import PathLike
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +14,7 @@ import click
 
 from hacore.core.documents.checks import Check
 from hacore.core.protocol.durations import PRESETS
-from hacore.shared_data import find_shared
 
-_SHIPPED_TABLES = (Path("docs/examples"), Path("spec/releases"))
 _SECONDS = click.FloatRange(0)
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
@@ -65,7 +62,6 @@ def needs_extra(extra: str) -> Iterator[None]:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[{extra}]") from None
 
 
-no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
 cluster_file_argument = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
 restart_option = click.option(
@@ -114,49 +110,6 @@ timing_option = click.option(
     callback=_parse_settings,
     help="A timing setting, such as round_s=0.5; may be repeated. See `hacore timing`.",
 )
-
-
-def _create_directory(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
-    if path:
-        path.mkdir(parents=True, exist_ok=True)
-    return path
-
-
-trace_option = click.option(
-    "--trace",
-    callback=_create_directory,
-    type=click.Path(file_okay=False, path_type=Path),
-    metavar="DIR",
-    help="Write the traces of all daemons to DIR; see `hacore trace`.",
-)
-
-
-def _require_tables(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
-    if path:
-        from model_check.checks.table_loader import load_tables
-
-        try:
-            load_tables(path)
-        except Exception as problem:  # a module of the user may raise anything
-            raise click.ClickException(str(problem) or repr(problem)) from None
-    return path
-
-
-class _TablesPath(click.Path):
-    """A file. The paths that the docs give for hacore's examples and releases work in any directory."""
-
-    def convert(self, value: str | PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        path = Path(value)
-        if path.parent in _SHIPPED_TABLES and not path.exists():
-            shipped = find_shared("spec").parent / path
-            value = shipped.resolve() if shipped.exists() else value
-        return super().convert(value, param, ctx)
-
-
-tables_option = partial(
-    click.option, type=_TablesPath(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
-)
-"""Declares an option whose value is a file with valid tables."""
 
 
 def open_listener(listen: str) -> socket.socket:

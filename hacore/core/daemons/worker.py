@@ -196,10 +196,7 @@ class Worker(StateMachine):
     @performs(protocol.MOVE_SERVICE, protocol.SEND_DATA)
     def _move_service(self, action: Action) -> RequestGenerator[None]:
         sid, target = self.job.sid, self.job.target
-        is_stopped = self.observation.state == "stopped"
-        is_migration = action == protocol.MOVE_SERVICE and self.job.state == "migrate"
-        self.is_live = is_migration
-        if is_migration and not is_stopped:
+        if action == protocol.MOVE_SERVICE:
             self.is_live = yield from ask(CanMigrate(sid))
         yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

@@ -184,8 +184,6 @@ class ServiceConfig(msgspec.Struct):
     max_restart: Annotated[
         int, Setting("Further attempts to start it on a node before the next node is tried.", minimum=0)
     ] = 1
-    max_relocate: int = 1
-    """Accepted because stored documents may have it. It has no effect on a node: failed starts are never given up."""
     failback: Annotated[bool, Setting("Move back when a preferred node is available again.")] = True
     fence_if_stuck: Annotated[bool, Setting("Fence the node if the service cannot be stopped there.")] = False
     if_isolated: Annotated[
@@ -255,8 +253,6 @@ class Resource(ServiceConfig, omit_defaults=True):
     def __post_init__(self) -> None:
         for name, setting in _SERVICE_LIMITS:
             setting.check(name, getattr(self, name))
-        if self.max_relocate < 0:
-            raise ValueError("max_relocate must be at least 0")
         parse_memory(self.memory or "0")
 
     def is_safe_to_kill(self, settings: Settings) -> bool:

@@ -18,6 +18,8 @@ from hacore.core.protocol.table import Table
 from hacore_lab.sim.faults import fault_injection as rates
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
 from hacore_lab.sim.faults.targeted_faults import MAX_SEEDS_SCANNED, TargetPoint, find_targets, make_targeted_run
+from hacore_lab.sim.pair_simulator import PairSimulator
+from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore_lab.sim.trace_writer import write_traces
 
@@ -110,8 +112,6 @@ class Campaign:
     nodes: int
     services: int
     minutes: float
-    load_profile: Callable[[], Mapping[str, Any]] = dict
-    """Returns further arguments of FaultRun, for another protocol than hacore's."""
     load_tables: Callable[[], Mapping[str, Table]] | None = None
     """Returns modified tables. A seed that fails with them is repeated with hacore's own."""
     trace: Path | None = None
@@ -180,7 +180,7 @@ class Campaign:
         return [f"{self.unit} {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
     def _load_options(self) -> dict[str, Any]:
-        return {"nodes": self.nodes, "pair": self.pair, **self.load_profile()}
+        return {"nodes": self.nodes, "make_simulator": PairSimulator if self.pair else Simulator}
 
     def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
         placement = assign_round_robin(self.services, self.nodes)

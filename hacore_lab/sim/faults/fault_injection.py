@@ -25,7 +25,6 @@ from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.faults.workload import Workload
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.pair_simulator import PairSimulator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import advance
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
@@ -111,7 +110,7 @@ class FaultRun:
 
     ``fault_kinds``: the kinds of faults; by default each fault phase draws some. ``keep``: the names of the faults to
     inject; None: all. ``make_injector``: creates the fault injector. ``options``: see :class:`Simulator`.
-    ``pair``: simulate two nodes that can take over the store.
+    ``make_simulator``: creates the simulator, such as that of a pair.
 
     In every second seed the nodes have fencing devices, which work, fail or hang. In every third seed only some
     services are declared safe to kill; in the others, the cluster's setting declares all.
@@ -126,11 +125,10 @@ class FaultRun:
         fault_kinds: Sequence[str] = (),
         keep: Collection[str] | None = None,
         make_injector: Callable[[Simulator, Sequence[str], Collection[str] | None], FaultInjector] | None = None,
-        pair: bool = False,
+        make_simulator: Callable[..., Simulator] = Simulator,
         **options: Any,
     ) -> None:
         self.services, self.duration_s = services, duration_s
-        make_simulator = PairSimulator if pair else Simulator
         self.sim = make_simulator(seed, **{"timing": TIMING, **options})
         self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
         self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())

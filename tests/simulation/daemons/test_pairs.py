@@ -231,4 +231,4 @@ def test_takeover_without_a_verified_power_off_is_noticed() -> None:
 @pytest.mark.parametrize("kinds", [(), ("power", "cut", "partition", "shutdown", "replica_link")])
 @pytest.mark.parametrize("seed", range(4))
 def test_pair_converges_after_random_faults(seed: int, kinds: tuple[str, ...]) -> None:
-    FaultRun(seed, assign_round_robin(4, 2), 60, fault_kinds=kinds, pair=True).run()
+    FaultRun(seed, assign_round_robin(4, 2), 60, fault_kinds=kinds, make_simulator=PairSimulator).run()

@@ -19,9 +19,9 @@ from hacore.core.protocol.locks import ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, lrm_table, service_table
-from hacore_lab.pve.pve_daemons import PveLrm
-from hacore_lab.pve.pve_tables import SUBSTITUTIONS_BY_NAME
-from hacore_lab.pve.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
+from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
+from model_check.pve_rows.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
+from tests.pve.pve_daemons import PveLrm
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,

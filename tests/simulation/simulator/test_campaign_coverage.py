@@ -24,7 +24,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultRun
 
 RULE_TYPES = get_args(Rule)
-WITHOUT_EFFECT = {"ServiceConfig.max_relocate", *(f"{kind.__name__}.comment" for kind in RULE_TYPES)}
+WITHOUT_EFFECT = {f"{kind.__name__}.comment" for kind in RULE_TYPES}
 MAX_SEEDS = 2000
 FIELDS = {kind: msgspec.structs.fields(kind) for kind in (Settings, ServiceConfig, *RULE_TYPES)}
 SETTINGS = {Settings: CLUSTER_SETTINGS, ServiceConfig: SERVICE_SETTINGS}

@@ -94,9 +94,7 @@ class FaultInjector:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(
-        tmp_path, boot_s=0.5, timing=TIMING, max_restart=UNREACHABLE_LIMIT, max_relocate=UNREACHABLE_LIMIT
-    )
+    cluster = ProcessCluster(tmp_path, boot_s=0.5, timing=TIMING, max_restart=UNREACHABLE_LIMIT)
     cluster.settle()
     yield cluster
     cluster.close()

@@ -309,7 +309,6 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "rebalance": True,
         "max_restart": 1,
         "crash_limit": 0,
-        "max_relocate": 1,
         "failback": True,
         "fence_if_stuck": False,
         "if_isolated": "default",

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.admin.cli import main, sim_commands
+from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
+from hacore_lab.cli import sim_commands
 from hacore_lab.sim import scenario_runner
 from hacore_lab.sim.faults import targeted_faults
 from hacore_lab.sim.faults.fault_injection import FaultInjector
@@ -57,32 +58,11 @@ def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
     result = run("run", path)
     assert result.exit_code == 0
     assert "sid=vm:1 how=migrate target=n2" in result.stdout
-    assert "has no node checks" in run("run", path, "--profile", "pve").output
 
 
 def test_run_prints_its_result_as_json(tmp_path: Path) -> None:
     result = json.loads(run("run", write_scenario(tmp_path), "--seed", "3", "--json").stdout)
-    assert (result["ok"], result["profile"], result["seed"], result["violation"]) == (True, "hacore", 3, "")
-
-
-def test_check_compares_with_the_expected_events(tmp_path: Path) -> None:
-    out = tmp_path / "out.jsonl"
-    args = ("--profile", "pve", "--check")
-    assert run("run", write_scenario(tmp_path), *args, "--events", out).exit_code == 1
-    expect = [json.loads(line) for line in out.read_text().splitlines()]
-    assert run("run", write_scenario(tmp_path, expect=expect), *args).exit_code == 0
-    del expect[20]
-    result = run("run", write_scenario(tmp_path, expect=expect), *args)
-    assert result.exit_code == 1
-    assert "expected" in result.stdout
-    assert run("run", write_scenario(tmp_path, expect=expect), "--profile", "pve").exit_code == 0
-
-
-def test_violations_of_proxmox_are_reported_without_failing(tmp_path: Path) -> None:
-    path = write_scenario(tmp_path, ("service ct:2 delete",), ("service ct:2 add node3 started",))
-    result = run("run", path, "--profile", "pve")
-    assert result.exit_code == 0
-    assert "Proxmox VE HA violates SingleOwner: ct:2 runs on node2 and node3" in result.stdout
+    assert (result["ok"], result["seed"], result["violation"]) == (True, 3, "")
 
 
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -164,14 +144,6 @@ def test_eight_nights_with_faults() -> None:
     result = run("faults", "--seeds", "8", "--minutes", "720")
     assert result.exit_code == 0, result.stdout
     assert "0 of 8 seeds failed; 96." in result.stdout
-
-
-def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
-    args = ("faults", "--seed", "17", "--minutes", "0.2")
-    result = run(*args, "--profile", "pve")
-    assert result.exit_code == 12
-    assert "seed 17: safety: ServicesGuarded: " in result.stdout
-    assert run(*args).exit_code == 0
 
 
 @pytest.mark.thorough

@@ -51,7 +51,6 @@ resources = st.builds(
     Resource,
     node=nodes,
     state=st.sampled_from(["started", "started", "started", "stopped", "disabled", "ignored"]),
-    max_relocate=st.integers(0, 2),
     failback=st.booleans(),
 )
 lrms = st.builds(

@@ -12,7 +12,7 @@ from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAff
 from hacore.core.documents.schema import NodeFailure, ServiceRecord
 from hacore.core.manager.placement.filters import Strategy
 from hacore.core.manager.placement.selection import choose_node
-from hacore_lab.pve.pve_daemons import choose_pve_node
+from tests.pve.pve_daemons import choose_pve_node
 from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
 
 VM = "vm:1"

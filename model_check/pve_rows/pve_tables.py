@@ -19,8 +19,8 @@ from hacore.core.protocol.tables import (
     worker_table,
 )
 from hacore.core.protocol.tables.lrm_table import EXIT_REQUESTED
-from hacore_lab.pve import substitution
-from hacore_lab.pve.substitution import (
+from model_check.pve_rows import substitution
+from model_check.pve_rows.substitution import (
     ALL_IN_MODE_DISARM,
     ANY_JOB_READY,
     CHOOSE_ANY_JOB,

@@ -16,7 +16,6 @@ from typing import Any, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import Daemon, use_table_stepper
-from hacore.core.daemons.worker import Worker
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     RELEASE_MODES,
@@ -72,9 +71,6 @@ from hacore.core.protocol.requests import (
     WallClock,
     run_requests,
 )
-from hacore_lab.pve.pve_daemons import PveCrm, PveLrm
-from hacore_lab.pve.pve_tables import PVE_TABLES, pve_timing
-from hacore_lab.pve.substitution import PVE_STATE_NAMES
 from hacore_lab.sim.cluster_state import MemoryStore, Services
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.scenario_format import (
@@ -86,6 +82,9 @@ from hacore_lab.sim.scenario_format import (
 )
 from hacore_lab.sim.simulated_host import describe_service, survives_migration
 from hacore_lab.sim.simulator_core import EventLog
+from model_check.pve_rows.pve_tables import PVE_TABLES, pve_timing
+from model_check.pve_rows.substitution import PVE_STATE_NAMES
+from tests.pve.pve_daemons import MAX_RELOCATE, PveCrm, PveLrm, PveWorker
 
 
 class ViolationLog:
@@ -187,6 +186,8 @@ class Hardware:
         self.store = MemoryStore()
         self.store.documents = {key: Document(value, 1) for key, value in initial_documents(scenario).items()}
         self.store.revision = 1
+        limits = {sid: service.max_relocate for sid, service in scenario.services.items()}
+        self.store.documents[MAX_RELOCATE] = Document(limits, 1)
         self.written_s: dict[str, int] = {}
         """When each lock was last written, by key."""
         nodes = scenario.nodes
@@ -296,7 +297,10 @@ class Hardware:
 
     def write(self, key: str, value: JSON) -> None:
         """Write a document as an operator."""
-        self.store.transact({}, {key: value})
+        writes = {key: value}
+        if key == RESOURCES:  # a service that is added again has the default
+            writes[MAX_RELOCATE] = {sid: limit for sid, limit in self.store[MAX_RELOCATE].value.items() if sid in value}
+        self.store.transact({}, writes)
 
     def log_event(self, actor: str, kind: str, fields: Mapping[str, Any]) -> None:
         """Log an event that no daemon has reported."""
@@ -346,7 +350,7 @@ class Hardware:
     def _spawn(self, slot: DaemonSlot, request: Spawn) -> None:
         """Run a worker to its end."""
         self._job = request.job
-        outcome = self.answer_requests(slot, use_table_stepper(Worker(slot.node, request.job, PVE_TABLES)).work())
+        outcome = self.answer_requests(slot, use_table_stepper(PveWorker(slot.node, request.job, PVE_TABLES)).work())
         self.hosts[slot.node].outcomes.append(outcome)
 
     def _collect_outcomes(self, slot: DaemonSlot, _: CollectOutcomes) -> tuple[Outcome, ...]:
@@ -402,7 +406,7 @@ class LockstepSimulator:
 
     def __init__(self, scenario: Scenario) -> None:
         if any(rule.get("type") == "node-check" for rule in scenario.rules):
-            raise ScenarioError("Proxmox VE HA has no node checks; use the profile hacore")
+            raise ScenarioError("Proxmox VE HA has no node checks; run `hacore sim run`")
         self.scenario, self.loop_s = scenario, scenario.loop_s
         self.rounds_to_skip = dict.fromkeys(DAEMON_CLASSES, 0)
         """How many rounds all daemons of a kind still have to skip."""

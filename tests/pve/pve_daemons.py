@@ -16,6 +16,7 @@ from hacore.core.daemons.base import Evaluators, performs
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.watchdog_mux import WatchdogMux
+from hacore.core.daemons.worker import Worker
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import (
     STALE_LOCKS,
@@ -34,14 +35,27 @@ from hacore.core.manager.round import NO_DECISION, Decision, run_round
 from hacore.core.manager.round_state import Event, RoundState
 from hacore.core.manager.services import ServiceStep
 from hacore.core.protocol.locks import ChangeTracker, heartbeat_key
-from hacore.core.protocol.requests import JSON, Accepted, Reply, RequestGenerator, ServiceFacts, Sleep, Snapshot, ask
+from hacore.core.protocol.requests import (
+    JSON,
+    Accepted,
+    CanMigrate,
+    EmitEvent,
+    Migrate,
+    Reply,
+    RequestGenerator,
+    ServiceFacts,
+    Sleep,
+    Snapshot,
+    ask,
+)
 from hacore.core.protocol.table import Action, CompiledTable, Fact
 from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
 from hacore.core.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
 from hacore.core.protocol.tables.watchdog_table import ACCEPT
-from hacore_lab.pve import substitution
-from hacore_lab.pve.pve_tables import PVE_TABLES
+from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
+from model_check.pve_rows import substitution
+from model_check.pve_rows.pve_tables import PVE_TABLES
 
 
 def choose_pve_node(
@@ -83,6 +97,8 @@ def _with_most_companions(companions: Mapping[str, int], nodes: frozenset[str]) 
 
 KEPT_COMMANDS = "manager/kept_commands"
 """The document with the commands that Proxmox VE HA keeps in its records, by service."""
+MAX_RELOCATE = "manager/max_relocate"
+"""The document with this setting, which hacore lacks, by service. The default is 1."""
 
 
 @dataclass
@@ -154,6 +170,11 @@ def _round_of(case: ServiceStep) -> PveRoundState:
     return cast(PveRoundState, case.round_state)
 
 
+def _has_exhausted_relocations(case: ServiceStep) -> bool:
+    limits: dict[str, int] = case.round_state.snapshot[MAX_RELOCATE].value or {}
+    return len(case.old.failed_nodes) + 1 > limits.get(case.sid, 1)
+
+
 def _is_just_fenced(case: ServiceStep) -> bool:
     state, node = case.round_state, case.old.node
     return state.node_state(node) != "fence" and Event("fence_done", {"node": node}) in state.events
@@ -190,7 +211,7 @@ def _emit_chosen_node(case: ServiceStep) -> None:
 
 
 _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
-    substitution.RELOCATIONS_EXHAUSTED: lambda case: len(case.old.failed_nodes) + 1 > case.resource.max_relocate,
+    substitution.RELOCATIONS_EXHAUSTED: _has_exhausted_relocations,
     substitution.MIGRATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("migrate"),
     substitution.RELOCATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("relocate"),
     substitution.BETTER_PREFERRED_NODE_FOUND: lambda case: case.should_move(choose_pve_node),
@@ -316,14 +337,14 @@ class PveMux(WatchdogMux):
         yield from ask(Reply(self._client, Accepted()))
 
 
-SIMULATOR_OPTIONS: Mapping[str, Any] = {
-    "tables": PVE_TABLES,
-    "crm": PveCrm,
-    "lrm": PveLrm,
-    "mux": PveMux,
-    "stops_cold_moves": True,
-    "finds_locks": False,
-    "expires_locks": True,
-    "resets_on_any_fault": True,
-}
-"""The options with which :class:`hacore_lab.sim.simulator.Simulator` runs this profile, with hacore's durations."""
+class PveWorker(Worker):
+    """Also moves a service that is stopped or must be relocated. Its driver then stops the service."""
+
+    @performs(MOVE_SERVICE, SEND_DATA)
+    def _move_service(self, action: Action) -> RequestGenerator[None]:
+        sid, target = self.job.sid, self.job.target
+        self.is_live = action == MOVE_SERVICE and self.job.state == "migrate"
+        if self.is_live and self.observation.state != "stopped":
+            self.is_live = yield from ask(CanMigrate(sid))
+        yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
+        self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))
