@@ -293,7 +293,7 @@ def start_healthy_cluster(seed: int, profile: str) -> Simulator:
     sim.boot_s, sim.adapts_timeouts = BOOT_S, True
     if profile == "pve":
         sim.checker.disabled_properties = PVE_VIOLATIONS
-    sim.start_cluster(assign_round_robin(SERVICES, NODES), if_isolated="kill")
+    sim.start_cluster(assign_round_robin(SERVICES, NODES))
     operator = Operator(sim)
     if not sim.run(MAX_SETTLING_S, lambda: operator.is_running(*operator.resources)):
         raise RuntimeError(f"seed {seed}: not all services run after {MAX_SETTLING_S:.0f} s")

@@ -100,7 +100,7 @@ ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
     "short-unplug": ("cable unplugged for 5 s, peers on another path", UNDISTURBED, Measurement.unplug_briefly),
     "long-unplug": (
         "all cables unplugged for {unplug_s:g} s",
-        "no reset; services run elsewhere; rejoins within 5 s",
+        "one reset; services run elsewhere; rejoins within 5 s",
         Measurement.unplug_for_long,
     ),
     "kill": ("LRM, CRM or multiplexer killed once", UNDISTURBED, Measurement.kill_daemons),

@@ -225,12 +225,7 @@ class Demo:
     def _add_services(self) -> None:
         serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
         resources = {
-            sid: Resource(
-                node,
-                if_isolated="kill",
-                shared_storage=False,
-                config={"command": f'exec {serve} {sid} "$HACORE_NODE_NAME"'},
-            )
+            sid: Resource(node, shared_storage=False, config={"command": f'exec {serve} {sid} "$HACORE_NODE_NAME"'})
             for sid, node in SERVICES.items()
         }
         self.store.transact({}, {RESOURCES: dump(resources)})

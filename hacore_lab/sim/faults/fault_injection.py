@@ -51,6 +51,8 @@ FAULT_PHASE_S = 60.0
 """The duration of a fault phase."""
 MAX_IDLE_S = 7200.0
 """The maximum duration of the idle phase after it."""
+DECLARATION_PERIOD, ALL_DECLARED, SOME_DECLARED = 7, 1, 3
+"""The seed's remainder decides which services are safe to kill. Other choices use the periods 2, 3 and 5."""
 MAX_OFF_TIME_S = 20.0
 """The maximum time after which a node that was shut down or fenced is powered on again."""
 TIMING = Timing(
@@ -112,8 +114,8 @@ class FaultRun:
     inject; None: all. ``make_injector``: creates the fault injector. ``options``: see :class:`Simulator`.
     ``make_simulator``: creates the simulator, such as that of a pair.
 
-    In every second seed the nodes have fencing devices, which work, fail or hang. In every third seed only some
-    services are declared safe to kill; in the others, the cluster's setting declares all.
+    In every second seed the nodes have fencing devices, which work, fail or hang. Most seeds have the default
+    fencing, a reset. Of seven seeds, one declares all services safe to kill, and another one half of them.
     """
 
     def __init__(
@@ -142,7 +144,7 @@ class FaultRun:
             sim.observers.append(self.operation)
         try:
             sim.start_cluster(self.services)
-            if _declares_single_services(sim.seed):
+            if not _declares_all_services(sim.seed):
                 self._declare_some_services()
             sim.run(3.0)
             end_s = sim.now + self.duration_s
@@ -172,16 +174,17 @@ class FaultRun:
             self.operation.check_truth()
 
     def _declare_some_services(self) -> None:
-        """Declare about half of the services safe to kill. Examinations find nothing against the others."""
+        """Declare half of the services safe to kill, or none. Examinations find nothing against the others."""
         rng = Random(f"{self.sim.seed} declarations")
-        declared = rng.sample(sorted(self.services), len(self.services) // 2)
+        count = len(self.services) // 2 if self.sim.seed % DECLARATION_PERIOD == SOME_DECLARED else 0
+        declared = rng.sample(sorted(self.services), count)
         for sid in declared:
             self.injector.operator.change_service(sid, "if-isolated", "kill")
         self.sim.services.undetectable.update(self.services.keys() - declared)
 
 
-def _declares_single_services(seed: int) -> bool:
-    return seed % 3 == 0
+def _declares_all_services(seed: int) -> bool:
+    return seed % DECLARATION_PERIOD == ALL_DECLARED
 
 
 def _is_master_write(request: Transact) -> bool:
@@ -221,7 +224,7 @@ class FaultInjector(Workload):
             rng.choice(SLOW_CALL_RATES),
         )
         fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
-        declaration = {} if _declares_single_services(sim.seed) else {"if_isolated": "kill"}
+        declaration = {"if_isolated": "kill"} if _declares_all_services(sim.seed) else {}
         self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
         self.phase_end_s = sim.now + duration_s
         self._schedules.clear()

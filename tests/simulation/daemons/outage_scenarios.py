@@ -73,7 +73,7 @@ def isolate_from_the_store(**options: Any) -> None:
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
     assert cluster.wait_for_failover("ct:2", "n2") > cluster.timing.isolation_s
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert cluster.boot_numbers() == [1, 2, 1]
 
 
 def replace_the_master_during_an_extension(**options: Any) -> None:
@@ -108,7 +108,7 @@ def isolate_from_the_store_and_the_master(**options: Any) -> None:
     cluster.lose_store("n2", "n3")
     cluster.sim.nodes["n2"].unreachable_peers.add("n1")
     cluster.wait_for_failover("ct:2", "n2")
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert cluster.boot_numbers() == [1, 2, 1]
 
 
 def join_during_an_outage(**options: Any) -> None:
@@ -151,7 +151,7 @@ def list_a_peer_without_an_answer(**options: Any) -> None:
     cluster.wait_until(10, lambda: "n4" in cluster.listed_peers("n2"))
     cluster.lose_store("n1", "n2", "n3")
     cluster.wait_for_failover("ct:2", "n2")
-    assert n2.boot_number == 1
+    assert n2.boot_number == 2
 
 
 def repeat_an_old_agreement(**options: Any) -> None:
@@ -179,23 +179,23 @@ def _isolate_until_reset(cluster: OutageCluster, affected: set[str]) -> None:
 
 
 def isolate_with_an_unkillable_service(**options: Any) -> None:
-    cluster = OutageCluster(**options)
+    cluster = OutageCluster(if_isolated="kill", **options)
     _isolate_until_reset(cluster, cluster.sim.services.stuck)
 
 
 def isolate_with_a_pending_write(**options: Any) -> None:
-    cluster = OutageCluster(**options)
+    cluster = OutageCluster(if_isolated="kill", **options)
     _isolate_until_reset(cluster, cluster.sim.services.on_shared_storage)
 
 
 def isolate_with_an_uncontained_service(**options: Any) -> None:
-    cluster = OutageCluster(**options)
+    cluster = OutageCluster(if_isolated="kill", **options)
     _isolate_until_reset(cluster, cluster.sim.services.uncontained)
 
 
 def replace_an_lrm_that_awaits_a_reset(**options: Any) -> None:
     """The network returns in time for the next LRM to regain the lock, and an operator moves the service."""
-    cluster = OutageCluster(**options)
+    cluster = OutageCluster(if_isolated="kill", **options)
     sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
     sim.services.on_shared_storage.add("ct:2")
     for name in sim.nodes:  # so that no master marks n2

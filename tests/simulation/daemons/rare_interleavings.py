@@ -245,7 +245,7 @@ def fail_to_stop_where_that_fences_the_node(**options: Any) -> None:
 
 def isolate_with_a_service_that_survives_its_kill(**options: Any) -> None:
     """The service is declared safe to kill. The network returns with the kill, so the lock could be released."""
-    cluster = CheckedCluster(**options)
+    cluster = CheckedCluster(if_isolated="kill", **options)
     cluster.sim.services.stuck.add("ct:1")
     cluster.on_row("n1/lrm", "lrm.lost.kill", lambda _: cluster.sim.heal("n1"))
     cluster.sim.cut("n1")
@@ -396,7 +396,7 @@ def add_a_service_on_a_node_that_was_off(**options: Any) -> None:
 
 def release_late_after_a_kill(**options: Any) -> None:
     """A node kills its service in a network outage. The release of its lock is delayed until the service runs again."""
-    cluster = CheckedCluster("ct:1", **options)
+    cluster = CheckedCluster("ct:1", if_isolated="kill", **options)
     released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
     for name in cluster.sim.nodes:  # so that no master marks n1
         cluster.sim.cut(name)

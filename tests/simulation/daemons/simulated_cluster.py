@@ -21,18 +21,18 @@ ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isins
 class SimulatedCluster:
     """Three nodes with running services: the first on n1, the second on n2, the third on n3.
 
-    They are declared safe to kill.
+    A test of the kill declares them safe to kill, with ``if_isolated="kill"``.
     """
 
     checker_type: type[SafetyChecker] = SafetyChecker
 
-    def __init__(self, *sids: str, seed: int = 1, **options: Any) -> None:
+    def __init__(self, *sids: str, seed: int = 1, if_isolated: str = "default", **options: Any) -> None:
         self.sim = Simulator(seed, **options)
         self.sim.checker = self.checker_type(self.sim)
         self.operator = Operator(self.sim)
         self.start()
         for number, sid in enumerate(sids or SIDS, 1):
-            self.operator.configure(sid, Resource(f"n{number}", if_isolated="kill"))
+            self.operator.configure(sid, Resource(f"n{number}", if_isolated=if_isolated))
         self.wait_until(30, lambda: self.operator.is_running(*(sids or SIDS)))
         self.wait_until(60, lambda: bool(self.operator.find_master()))
 

@@ -25,8 +25,8 @@ pytestmark = traced_in_long_tests
 class GuestCluster(SimulatedCluster):
     """One service on n1. ``effects`` has the kinds of all requests that change it."""
 
-    def __init__(self, sid: str = "vm:1") -> None:
-        super().__init__(sid)
+    def __init__(self, sid: str = "vm:1", if_isolated: str = "default") -> None:
+        super().__init__(sid, if_isolated=if_isolated)
         self.sid, self.probes = sid, 0
         self.effects: list[type] = []
         self.sim.run(5)
@@ -231,7 +231,7 @@ def test_shutdown_waits_for_an_upgrade_without_aborting_it() -> None:
 
 @pytest.mark.parametrize(("package", "is_reset"), [("ct:1", True), ("unrelated", False)])
 def test_isolated_node_is_reset_if_an_upgrade_could_start_its_service_again(package: str, is_reset: bool) -> None:
-    cluster = GuestCluster("ct:1")
+    cluster = GuestCluster("ct:1", if_isolated="kill")
     node = cluster.sim.nodes["n1"]
     boot = node.boot_number
     cluster.sim.services.upgrades.add(("n1", package))

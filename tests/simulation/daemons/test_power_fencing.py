@@ -81,13 +81,13 @@ def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is
     cluster.sim.services.stuck.update([sid] if is_stuck else [])
     cluster.sim.cut(name)
     assert cluster.wait_until(60, lambda: has_moved(cluster, sid, name)) <= cluster.sim.timing.failover_s + OWN_START_S
-    assert cluster.sim.nodes[name].boot_number == (2 if is_stuck else 1)
+    assert cluster.sim.nodes[name].boot_number == 2
     assert len(nodes_in_events(cluster, "power_off_asked")) == 1, "once is enough, its lock standing still"
 
 
 @pytest.mark.parametrize("behaviours", [(), ("works",)])
 def test_healthy_node_is_fenced_by_command(behaviours: tuple[str, ...]) -> None:
-    """Devices switch the node off. Without devices it kills its services, and stays up."""
+    """Devices switch the node off. Without devices its watchdog resets it, and it boots again."""
     cluster = SimulatedCluster()
     if behaviours:
         cluster, *_ = start_with_devices(*behaviours)

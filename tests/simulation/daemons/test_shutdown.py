@@ -234,7 +234,7 @@ def test_one_of_two_nodes_keeps_its_lease_until_a_confirmation() -> None:
 
 
 def test_deadline_ends_a_stop_that_no_peer_waits_for() -> None:
-    cluster = ShutdownCluster()
+    cluster = ShutdownCluster(if_isolated="kill")
     cluster.sim.cut("n1")
     cluster.sim.cut("n2")
     cluster.shut_down("n1", "n2")

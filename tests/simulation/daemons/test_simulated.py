@@ -48,7 +48,7 @@ def test_failover_of_the_masters_node(seed: int) -> None:
 
 @pytest.mark.parametrize("is_stuck", [False, True])
 def test_disconnected_node_is_reset_only_if_its_service_is_stuck(is_stuck: bool) -> None:
-    cluster = SimulatedCluster()
+    cluster = SimulatedCluster(if_isolated="kill")
     sid, name = cluster.find_service_not_on(cluster.operator.find_master())
     cluster.sim.services.stuck.update([sid] if is_stuck else [])
     cluster.sim.cut(name)

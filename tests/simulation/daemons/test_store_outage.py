@@ -110,7 +110,7 @@ def test_node_that_fails_during_an_outage_ends_all_leases(timing: Timing) -> Non
     assert not any(node.running for node in cluster.sim.nodes.values())
     cluster.regain_store()
     cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
-    assert cluster.boot_numbers() == [1, 1, 1]
+    assert cluster.boot_numbers() == [2, 2, 1]
 
 
 @pytest.mark.parametrize("kind", ["crm", "mux"])

@@ -16,11 +16,13 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4)
 SERVICES = assign_round_robin(6, 3)
 
 
-def start_cluster(seed: int, preset: str = "default", *, delay_s: float = 0.0, adapts: bool = True) -> Simulator:
+def start_cluster(
+    seed: int, preset: str = "default", *, delay_s: float = 0.0, adapts: bool = True, **settings: str
+) -> Simulator:
     """Return a cluster with etcd's timing after a minute at most, at a moment of a round that depends on the seed."""
     sim = Simulator(seed, timing=Timing.from_settings({**EtcdBackend.timing, **PRESETS[preset]}))
     sim.store_delay_s, sim.adapts_timeouts = delay_s, adapts
-    sim.start_cluster(SERVICES, if_isolated="kill")
+    sim.start_cluster(SERVICES, **settings)
     sim.run(60, lambda: Operator(sim).is_running(*SERVICES))
     sim.run(2 + sim.rng.random())
     return sim
@@ -111,7 +113,7 @@ def test_long_calls_do_not_prevent_lease_extension(seed: int, delay_s: float) ->
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(("preset", "delay_s"), [("default", 0.55), ("fast", 0.15)])
 def test_long_calls_leave_time_to_kill_the_services(seed: int, preset: str, delay_s: float) -> None:
-    sim = start_cluster(seed, preset, delay_s=delay_s)
+    sim = start_cluster(seed, preset, delay_s=delay_s, if_isolated="kill")
     sim.cut("n2")
     sim.run(2 * sim.timing.failover_s)
     assert (sim.nodes["n2"].running, sim.nodes["n2"].boot_number, sim.nodes["n2"].powered) == (set(), 1, True)

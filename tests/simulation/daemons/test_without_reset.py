@@ -21,7 +21,7 @@ pytestmark = traced_in_long_tests
 
 @pytest.mark.parametrize(("name", "sid"), [("n1", "ct:1"), ("n2", "ct:2")])
 def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str, sid: str) -> None:
-    cluster = OutageCluster(timing=timing)
+    cluster = OutageCluster(timing=timing, if_isolated="kill")
     cluster.sim.cut(name)
     assert cluster.wait_for_failover(sid, name) <= timing.failover_with_master_s
     cluster.sim.heal(name)
@@ -32,7 +32,7 @@ def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str,
 
 
 def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(timing: Timing) -> None:
-    cluster = OutageCluster(timing=timing)
+    cluster = OutageCluster(timing=timing, if_isolated="kill")
     cluster.operator.give_command("fence n2")
     cluster.wait_until(timing.watchdog_s, lambda: not cluster.operator.find_nodes("ct:2"))
     cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
@@ -42,7 +42,7 @@ def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(ti
 @pytest.mark.thorough
 @pytest.mark.parametrize("fault", ["monitor hangs", "LRM hangs"])
 def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timing: Timing, fault: str) -> None:
-    cluster = OutageCluster(timing=timing)
+    cluster = OutageCluster(timing=timing, if_isolated="kill")
     if fault == "monitor hangs":
         cluster.sim.services.unresponsive.add("ct:2")
     else:
@@ -56,7 +56,7 @@ def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
     monkeypatch: pytest.MonkeyPatch, fault: str, kind: type
 ) -> None:
     def isolate() -> None:
-        cluster = OutageCluster()
+        cluster = OutageCluster(if_isolated="kill")
         getattr(cluster.sim.services, fault).add("ct:2")
         cluster.sim.cut("n2")
         cluster.sim.run(cluster.sim.timing.failover_with_master_s + 10)
@@ -108,7 +108,7 @@ def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.Mon
 
 
 def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
-    cluster = OutageCluster()
+    cluster = OutageCluster(if_isolated="kill")
 
     def mount(_: object, request: object) -> None:
         if isinstance(request, KillServices):
@@ -194,7 +194,7 @@ def test_killed_lrm_causes_a_reset_with_a_second_fault(timing: Timing, second_fa
 
 
 def test_reset_after_a_cut_is_needless() -> None:
-    cluster = OutageCluster(tables=mutate_tables("lrm.lost.give_up: left out"))
+    cluster = OutageCluster(if_isolated="kill", tables=mutate_tables("lrm.lost.give_up: left out"))
     cluster.sim.cut("n2")
     with pytest.raises(ViolationError, match="NoNeedlessReset"):
         cluster.sim.run(20)

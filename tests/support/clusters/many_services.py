@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from math import inf
 
 from benchmarks.pacemaker.usage import read_cpu_s
 from hacore.linux.clock import now_s
@@ -19,8 +18,6 @@ IDLE_S = 10.0
 class IsolationTimes:
     """What follows the isolation of a node."""
 
-    kill_s: float
-    """How long the node needed to kill its services and to verify their end; infinite if it has failed."""
     failover_s: float
     """From the isolation to the start of the last of these services elsewhere."""
     recovery_s: float
@@ -70,8 +67,7 @@ def isolate(cluster: NamespaceCluster) -> IsolationTimes:
     assert healthy.items() <= cluster.running_services().items(), cluster.format_timeline()
     assert cluster.detector_events("overlap") == []
     first_s = {line.get("row"): line["t"] for line in reversed(cluster.trace(node, "lrm")) if line["t"] > began_s}
-    kill_s = first_s.get("lrm.lost.killed", inf) - first_s["lrm.lost.kill"]
-    return IsolationTimes(kill_s, ended_s - began_s, ended_s - first_s["lrm.lost.kill"])
+    return IsolationTimes(ended_s - began_s, ended_s - first_s["lrm.lost.kill"])
 
 
 def _find_follower(cluster: NamespaceCluster) -> str:

@@ -170,7 +170,9 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         fsync_delay_s: float = 0.0,
         node_count: int = 3,
         has_second_network: bool = True,
+        **service_settings: Any,
     ) -> None:
+        self.service_settings = service_settings
         self.build, self.election_timeout_ms, self.fsync_delay_s = build, election_timeout_ms, fsync_delay_s
         self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
         super().__init__(path, boot_s, node_count)

@@ -1,4 +1,4 @@
-"""Faults that must not reset a machine, and what they have cost. Tests and ``benchmarks.failover`` share them."""
+"""Outages that a cluster must survive, and what they have cost. Tests and ``benchmarks.failover`` share them."""
 
 from __future__ import annotations
 

@@ -166,15 +166,24 @@ class Machines:
 
 
 class ProcessCluster(Machines):
-    """A cluster in ``tmp_path/cluster``: three nodes and, once :meth:`up`, the four services of the demo."""
+    """A cluster in ``tmp_path/cluster``: three nodes and, once it is up, the four services of the demo.
+
+    ``service_settings`` apply to each of them. An isolated node is reset, unless they include ``if_isolated="kill"``.
+    """
 
     def __init__(
-        self, tmp_path: Path, *, boot_s: float = 1.0, timing: Mapping[str, Any] = PATIENT_TIMING, **limits: int
+        self,
+        tmp_path: Path,
+        *,
+        boot_s: float = 1.0,
+        timing: Mapping[str, Any] = PATIENT_TIMING,
+        **service_settings: Any,
     ) -> None:
         super().__init__(tmp_path, boot_s)
+        self.service_settings = service_settings
         create(self.directory, self.nodes, timing)
         self.store: Store = open_store(self.directory, 5.0)
-        self.configure({sid: self.make_service(sid, node, **limits) for sid, node in SERVICES.items()})
+        self.configure({sid: self.make_service(sid, node) for sid, node in SERVICES.items()})
 
     # ---------------------------------------------------------------------------------------- start and stop
 
@@ -229,12 +238,12 @@ class ProcessCluster(Machines):
         answer = self.run_hacore(*words)
         assert answer.returncode == 0, f"{' '.join(words)}: {answer.stdout}{answer.stderr}{self.format_timeline()}"
 
-    def make_service(self, sid: str, node: str, **limits: int) -> Resource:
+    def make_service(self, sid: str, node: str) -> Resource:
         """Return the configuration of a service with an overlap detector, on ``node``."""
         serve = shlex.join([sys.executable, "-I", "-S", overlap_detector.__file__, "serve", str(self.detector_dir)])
         command = f'exec {serve} {sid} "${{{NODE_VARIABLE}##*/}}"'
         config = {"command": command, "environment": {"COLOUR": SECRET}}
-        return Resource(node, if_isolated="kill", shared_storage=False, config=config, **limits)  # type: ignore[arg-type]
+        return Resource(node, shared_storage=False, config=config, **self.service_settings)
 
     def configure(self, services: Mapping[str, Resource]) -> None:
         """Add services, or change them."""

@@ -17,7 +17,7 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed, pytest.mark.slow]
 @pytest.mark.timeout(1800)
 def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> None:
     """The kill gets 12 s, because all nodes share this machine. With a scan per service it would take minutes."""
-    with closing(HacoreCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 60.0})) as cluster:
+    with closing(HacoreCluster(tmp_path, {**PRESETS["default"], "watchdog_s": 60.0}, if_isolated="kill")) as cluster:
         cluster.start()
         print(start_and_isolate(cluster, 1000))
         assert cluster.hardware_events("watchdog_reset") == []

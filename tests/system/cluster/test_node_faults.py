@@ -40,8 +40,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Namespa
     with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"))) as cluster:
         cluster.start()
         yield cluster
-    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(cluster.directory)])
-    assert answer.exit_code == 0, answer.output
+    check_with_tlc(cluster)
 
 
 @pytest.fixture
@@ -50,6 +49,22 @@ def cluster(shared_cluster: NamespaceCluster) -> Iterator[NamespaceCluster]:
     shared_cluster.restore_placement()
     yield shared_cluster
     assert shared_cluster.detector_events("overlap") == []
+
+
+@pytest.fixture
+def declared_cluster(tmp_path: Path) -> Iterator[NamespaceCluster]:
+    """A healthy cluster whose services are declared safe to kill; at the end TLC checks its traces."""
+    with closing(NamespaceCluster(tmp_path, if_isolated="kill")) as cluster:
+        cluster.start()
+        cluster.restore_placement()
+        yield cluster
+        assert cluster.detector_events("overlap") == []
+    check_with_tlc(cluster)
+
+
+def check_with_tlc(cluster: NamespaceCluster) -> None:
+    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(cluster.directory)])
+    assert answer.exit_code == 0, answer.output
 
 
 def check_failover(cluster: NamespaceCluster, node: str, fault: Callable[[str], None]) -> None:
@@ -73,6 +88,12 @@ def test_failover_after_the_nodes_main_process_was_killed(cluster: NamespaceClus
     node, resets = find_standby_node(cluster), len(cluster.hardware_events("watchdog_reset"))
     check_failover(cluster, node, cluster.kill_node)
     assert len(cluster.hardware_events("watchdog_reset")) == resets + 1
+
+
+def test_unplugged_node_is_reset_and_rejoins(cluster: NamespaceCluster) -> None:
+    node = find_standby_node(cluster)
+    impact = outages.unplug_until_failover(cluster, node, 0, all_cables=True)
+    assert impact == Impact(reset=[node], interrupted=[node], has_failed_over=True), cluster.format_timeline()
 
 
 def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None:
@@ -109,7 +130,8 @@ def test_failover_of_the_masters_node(cluster: NamespaceCluster, fault: str) -> 
 
 
 @pytest.mark.slow
-def test_node_that_receives_nothing_kills_its_services(cluster: NamespaceCluster) -> None:
+def test_node_that_receives_nothing_kills_its_services(declared_cluster: NamespaceCluster) -> None:
+    cluster = declared_cluster
     node = find_standby_node(cluster)
     number = cluster.nodes.index(node)
     others = [other for other in range(len(cluster.nodes)) if other != number]
@@ -181,8 +203,9 @@ def test_services_run_on_while_peers_are_reachable_on_another_path(cluster: Name
     ("duration_s", "all_cables"), [(0, True), pytest.param(0, False, marks=LONG), pytest.param(300, True, marks=LONG)]
 )
 def test_unplugged_node_kills_its_services_and_rejoins(
-    cluster: NamespaceCluster, duration_s: float, all_cables: bool
+    declared_cluster: NamespaceCluster, duration_s: float, all_cables: bool
 ) -> None:
+    cluster = declared_cluster
     node = find_standby_node(cluster)
     impact = outages.unplug_until_failover(cluster, node, duration_s, all_cables=all_cables)
     assert impact == Impact(interrupted=[node], has_failed_over=True), cluster.format_timeline()

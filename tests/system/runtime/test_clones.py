@@ -114,4 +114,4 @@ def test_replaced_machine_cannot_extend_its_lease(cluster: ProcessCluster) -> No
     cluster.store.transact({}, {"machine/node1": {**registered, "instance": "other", "directory": "other"}})
     cluster.wait_for("the refusal", lambda: cluster.read()["refused/node1"].value)
     events = {line.get("event") for line in cluster.trace("node1", "lrm")}
-    assert "services_killed" in events
+    assert "reset_needed" in events

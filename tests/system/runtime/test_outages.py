@@ -87,16 +87,19 @@ def test_services_run_on_after_all_daemons_of_a_node_were_killed(cluster: Proces
 
 
 @pytest.mark.slow
-def test_services_are_killed_without_the_store_and_a_peer(cluster: ProcessCluster) -> None:
-    crm = cluster.daemon_pid("node3", "crm")
-    with block_writes(cluster):
-        os.kill(crm, signal.SIGSTOP)
-        cluster.wait_for(
-            "closed watchdogs", lambda: all(host["watchdog_s"] is None for host in cluster.host_status().values())
-        )
-        assert cluster.running_services() == {}
-        cluster.resume(crm)
-    cluster.settle()
+def test_services_are_killed_without_the_store_and_a_peer(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
+        cluster.settle()
+        crm = cluster.daemon_pid("node3", "crm")
+        with block_writes(cluster):
+            os.kill(crm, signal.SIGSTOP)
+            cluster.wait_for(
+                "closed watchdogs", lambda: all(host["watchdog_s"] is None for host in cluster.host_status().values())
+            )
+            assert cluster.running_services() == {}
+            cluster.resume(crm)
+        cluster.settle()
+        assert cluster.hardware_events("watchdog_reset") == cluster.detector_events("overlap") == []
 
 
 @pytest.mark.slow

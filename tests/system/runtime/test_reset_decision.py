@@ -61,7 +61,7 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
         cluster.run_ok("add", sid, "--node", node, "--command", "sleep 1000", *options)
         cluster.run_ok("start", sid, "--wait", "60")
 
-    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         mount_file_server(tmp_path / "share")
         cluster.settle()
         add("proc:plain", "node1", "--no-shared-storage")
@@ -79,7 +79,7 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
 @pytest.mark.slow
 @pytest.mark.timed
 def test_fencing_off_resets_a_node_whose_services_are_declared_safe_to_kill(tmp_path: Path) -> None:
-    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         cluster.settle()
         cluster.run_ok("fencing", "off", "node2", "--yes", "--wait", "60")
         assert list_resets(cluster) == ["node2"]
