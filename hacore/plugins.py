@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from hacore.core.errors import HacoreError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from importlib.metadata import EntryPoints
 
 T = TypeVar("T")
@@ -27,8 +28,9 @@ class Plugins(Generic[T]):
     call :meth:`load_all` at their start, because pip may replace the files later, and a kill has no time for imports.
     """
 
-    def __init__(self, namespace: str, base: type[T], noun: str) -> None:
-        self._namespace, self._base, self._noun = namespace, base, noun
+    def __init__(self, namespace: str, base: type[T], noun: str, built_in: Sequence[str] = ()) -> None:
+        """``built_in`` are further names that errors list as known, although they are no plug-ins."""
+        self._namespace, self._base, self._noun, self._built_in = namespace, base, noun, built_in
         self._outcomes: dict[str, type[T] | str] = {}
 
     @cached_property
@@ -74,7 +76,9 @@ class Plugins(Generic[T]):
     def _import(self, name: str) -> type[T]:
         subject, found = f"{self._noun} {name!r}", self._entry_points.select(name=name)
         if not found:
-            known = ", ".join(self.list_names()) or "none, so hacore itself was not installed with pip"
+            known = ", ".join(sorted([*self.list_names(), *self._built_in]))
+            if not self.list_names():
+                known = "none, so hacore itself was not installed with pip"
             raise PluginError(f"unknown {subject} (known: {known}); if it is a plug-in, install it here {RELOAD}")
         packages = " and ".join(sorted(entry.dist.name for entry in found if entry.dist))
         # The wrong driver would report a running service as stopped. But an interrupted pip leaves a package's metadata

@@ -25,6 +25,8 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.history.*",
         "node.trace.*",
         "node.reports.*",
+        "services.agent_log",
+        "services.*_advice",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "services.check_runner",

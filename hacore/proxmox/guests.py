@@ -36,18 +36,23 @@ from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
 from hacore.core.evidence.verdicts import YES, judge_end
 from hacore.core.operations.driver import (
+    Claiming,
     Config,
     Containment,
+    Details,
     Inspectable,
+    Killable,
     Lockable,
     Migratable,
     MoveFailedError,
+    NodeTies,
     NoSuchServiceError,
     Registered,
     ServiceError,
     Starters,
+    Uses,
     as_service_error,
-    get_duration_s,
+    find_stop_timeout_s,
 )
 from hacore.core.operations.service import require_end
 from hacore.core.protocol.requests import Busy
@@ -137,10 +142,11 @@ class ProxmoxSettings(TypeSettings, frozen=True):
     recover_from_replica: Flag = False
 
 
-class _Guest(Inspectable, Lockable, Migratable, Registered):
+class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
     """Base class of virtual machines and containers."""
 
     is_identified_by_config = False
+    can_continue_elsewhere = True  # Proxmox's tasks outlive the command, and a migration has a part on the target
     stop_timeout_s: ClassVar[float]
     tool: ClassVar[str]
     config_dir: ClassVar[str]
@@ -163,14 +169,9 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         _guest_id(sid)
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    def describe_uses(sid: str, config: Config) -> Uses:
         """Return nothing: only its id identifies a guest."""
-        return []
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Return True: Proxmox's tasks outlive the command, and a migration has a part on the target."""
-        return True
+        return Uses()
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,
@@ -202,17 +203,16 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
     def _has_ended(self, sid: str, config: Config) -> bool:
         return judge_end(self.observe(sid, config)).answer is YES
 
-    def find_control_group(self, sid: str, config: Config) -> Path | None:
-        root = find_root()
-        return root and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
-
-    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
-        """Return the size in the guest's file."""
-        # Proxmox's tools would take a second to start.
-        current = self._read_config(sid, self.node)
+    def read_details(self, sid: str, config: Config) -> Details:
+        """Return its control group, and the size in its file. Proxmox's tools would take a second to start."""
+        try:
+            current, root = self._read_config(sid, self.node), find_root()
+        except ServiceError:  # the guest is on another node
+            return Details()
         found = re.findall(r"^(memory|cores|sockets): (?:current=)?(\d+)", current, re.MULTILINE)
         numbers = {"memory": 512, "cores": self.default_cores, "sockets": 1} | {key: int(text) for key, text in found}
-        return numbers["cores"] * numbers["sockets"], numbers["memory"] << 20
+        cgroup = root and root / self.cgroup.format(_guest_id(sid)).removeprefix("/")
+        return Details(None, cgroup, (numbers["cores"] * numbers["sockets"], numbers["memory"] << 20))
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return nothing: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
@@ -223,10 +223,8 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         if self._has_ended(sid, config):
             self._run_tool(sid, ProxmoxSettings.get_timeout_s(config, "start_timeout_s"), "start")
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Shut the guest down, and power it off after the timeout, unless an operation has begun meanwhile."""
-        if timeout_s is None:
-            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         if timeout_s > 0 and not self._has_ended(sid, config):
             with suppress(ServiceError):  # if it fails, the guest is stopped by force below
                 self._shut_down(sid, f"{math.ceil(timeout_s)}", timeout_s + CALL_TIMEOUT_S)
@@ -305,19 +303,11 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         advice = "resume it in Proxmox" if lock == "suspended" else f"no task holds it, so run `{unlock}` on {node}"
         return Busy(lock, is_in_progress=False, advice=advice) if lock else None
 
-    def abort_operation(self, sid: str, config: Config) -> None:
-        """Abort a backup as ``vzdump --stop`` does. Other tasks may finish first, because their abort does harm."""
-        with as_service_error(sid):
-            tasks = find_tasks(_guest_id(sid))
-            backups = [task for task in tasks if task.operation == "backup"]
-            for chosen, number in ((backups, signal.SIGTERM), (tasks, signal.SIGTERM), (tasks, signal.SIGKILL)):
-                signal_tasks(chosen, number)
-                if wait_for_tasks(tasks, ABORT_WAIT_S):
-                    return
-        raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
-
-    def remove_lock(self, sid: str, config: Config) -> None:
-        """Remove the lock in the configuration, on whichever node that is."""
+    def unlock(self, sid: str, config: Config) -> None:
+        """End the tasks on this node. Without any, remove the lock in the configuration, on whichever node that is."""
+        if tasks := _find_tasks(sid):
+            _abort_tasks(sid, tasks)
+            return
         owner = self._find_node(sid)
         if lock := self._read_settings(sid, owner).get("lock"):
             if lock not in STALE_LOCKS or self._find_operation(sid, owner):
@@ -337,13 +327,6 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
         return next((operation for operation in operations if operation not in {"", "start"}), "")
 
     # ---------------------------------------------------------------------------------------------------------- disks
-
-    def has_local_data(self, sid: str, config: Config) -> bool:
-        """See :meth:`Migratable.has_local_data`."""
-        disks = self._list_local_disks(sid, self.node) if self._find_node(sid) == self.node else {}
-        if path := next((disk for disk in disks if disk.startswith("/")), ""):
-            raise MoveFailedError(f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1")
-        return bool(disks)
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """See :meth:`Inspectable.check_recovery`."""
@@ -425,11 +408,18 @@ class _Guest(Inspectable, Lockable, Migratable, Registered):
             raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
         return nodes[0] if nodes else ""
 
-    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
-        """Return the node that has the configuration, unless it may be taken from there."""
-        return verdicts.find_holder(self.node, self._find_node(sid), released_by, partial(self._status_on, sid))
+    def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
+        """Return the node that has the configuration, unless it may be taken from there; on that node, its disks."""
+        owner = self._find_node(sid)
+        if owner != self.node:
+            return NodeTies(verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)))
+        disks = self._list_local_disks(sid, self.node)
+        if path := next((disk for disk in disks if disk.startswith("/")), ""):
+            obstacle = f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1"
+            return NodeTies(has_local_data=True, obstacle=obstacle)
+        return NodeTies(has_local_data=bool(disks))
 
-    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+    def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Move the configuration to this node."""
         owner = self._find_node(sid)
         if owner == self.node:
@@ -477,7 +467,7 @@ class CtDriver(_Guest):
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Stop the container and move it; the LRM of the target starts it there."""
-        require_end(sid, self.stop(sid, config, None))
+        require_end(sid, self.stop(sid, config, find_stop_timeout_s(self, config)))
         return super().migrate(sid, config, target)
 
 
@@ -507,6 +497,17 @@ def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], 
 def _find_tasks(sid: str) -> list[GuestTask]:
     with as_service_error(sid):
         return find_tasks(_guest_id(sid))
+
+
+def _abort_tasks(sid: str, tasks: list[GuestTask]) -> None:
+    """Abort a backup as ``vzdump --stop`` does. Other tasks may finish first, because their abort does harm."""
+    backups = [task for task in tasks if task.operation == "backup"]
+    with as_service_error(sid):
+        for chosen, number in ((backups, signal.SIGTERM), (tasks, signal.SIGTERM), (tasks, signal.SIGKILL)):
+            signal_tasks(chosen, number)
+            if wait_for_tasks(tasks, ABORT_WAIT_S):
+                return
+    raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
 
 
 def _query(sid: str, path: str, *options: str) -> list[dict[str, Any]]:

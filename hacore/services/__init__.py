@@ -17,11 +17,11 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     StartRefusedError,
+    Uses,
     join_config,
     split_config,
 )
 from hacore.services.registry import (
-    check_definition,
     create_driver,
     describe_service,
     find_driver,
@@ -44,7 +44,7 @@ __all__ = [
     "StartRefusedError",
     "Starters",
     "TypeSettings",
-    "check_definition",
+    "Uses",
     "create_driver",
     "describe_service",
     "find_driver",

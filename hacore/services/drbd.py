@@ -18,14 +18,13 @@ from hacore.core.documents.node_reports import Link, ReplicaReport
 from hacore.core.evidence.observations import Observations, PendingStart, Report
 from hacore.core.operations.driver import (
     Config,
-    Containment,
     Inspectable,
     Lockable,
     Replicated,
     ServiceError,
     Starters,
     StartRefusedError,
-    get_duration_s,
+    Uses,
 )
 from hacore.core.operations.service import require_end
 from hacore.core.protocol.requests import Busy
@@ -59,7 +58,10 @@ class DrbdSettings(TypeSettings, frozen=True):
 
 
 class DrbdDriver(Inspectable, Lockable, Replicated):
-    """Promotes and demotes DRBD resources. A secondary stays up, and is no running service."""
+    """Promotes and demotes DRBD resources. A secondary stays up, and is no running service.
+
+    There is no kill: an isolated primary cannot be demoted, because its writes are suspended.
+    """
 
     usage = ("drbd:NAME   the DRBD 8.4 resource NAME as primary, first in a group; start_timeout_s",)
     is_identified_by_config = False
@@ -73,26 +75,8 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
             raise ServiceError(f"{sid}: DRBD's tools do not take this for the name of one resource; rename it")
 
     @staticmethod
-    def check_definition(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` if this machine has the resource, and its options can lose data."""
-        if files := _read_files(sid):
-            _require_safe(sid, files, _read_state(sid))
-
-    @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-        return [f"the DRBD resource {_name(sid)}"]
-
-    @staticmethod
-    def list_replicas(sid: str, config: Config) -> list[str]:
-        return [sid]
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Return True: the kernel completes a promotion although its command is killed."""
-        return True
-
-    def check_containment(self, sid: str, config: Config) -> Containment:
-        return Containment(False, "an isolated DRBD primary cannot be demoted, because its writes are suspended")
+    def describe_uses(sid: str, config: Config) -> Uses:
+        return Uses([f"the DRBD resource {_name(sid)}"])
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search nothing: ``become-primary-on`` is refused with the other unsafe options."""
@@ -108,6 +92,12 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
             raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
         _require_safe(sid, files, _read_state(sid))
+
+    def check_recovery(self, sid: str, config: Config) -> str:
+        """Raise :class:`StartRefusedError` if this machine has the resource, and its options can lose data."""
+        if files := _read_files(sid):
+            _require_safe(sid, files, _read_state(sid))
+        return ""
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the role of the resource, and a promotion that is in progress."""
@@ -175,7 +165,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
         _retry(promote, DrbdSettings.get_timeout_s(config, "start_timeout_s"))
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Demote the resource, with retries, because udev opens the device for a moment after each writer."""
 
         def demote() -> None:
@@ -183,12 +173,8 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
                 _run(sid, "drbdsetup", "secondary", minor)  # unlike drbdadm, it needs no valid files
             require_end(sid, self.observe(sid, config))
 
-        stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
-        _retry(demote, stop_s if timeout_s is None else timeout_s)
+        _retry(demote, timeout_s)
         return self.observe(sid, config)
-
-    def kill(self, sid: str, config: Config) -> Observations:
-        return self.stop(sid, config, None)
 
     def _list_nodes(self, files: str) -> tuple[str, ...]:
         """Return the hosts of the resource, without their domain unless this node's name has one."""

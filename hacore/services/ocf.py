@@ -19,15 +19,13 @@ from __future__ import annotations
 import errno
 import os
 import re
-import time
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from posixpath import normpath
-from typing import Annotated, BinaryIO, ClassVar, Literal, TypeAlias
-from xml.etree import ElementTree
+from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from msgspec import Meta, field
 
@@ -44,19 +42,22 @@ from hacore.core.evidence.verdicts import NO, YES, judge_end
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    Details,
     Inspectable,
+    Killable,
     NotInstalledError,
     Packaged,
     ServiceError,
     Starters,
     StartRefusedError,
+    Uses,
     as_service_error,
-    get_duration_s,
+    find_stop_timeout_s,
 )
 from hacore.linux import process_search
 from hacore.linux.clock import now_s
-from hacore.linux.file_access import open_private
 from hacore.services import footprint, held_resources, starters
+from hacore.services.agent_log import log_action
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
 from hacore.services.footprint import Footprint
 from hacore.services.service_processes import ServiceProcesses, service_file
@@ -158,9 +159,8 @@ DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
 MONITOR_TIMEOUT_S = 20.0
 MIN_STOP_TIMEOUT_S = 20.0
-"""The least time that an agent gets to stop a service: if it is killed meanwhile, it cannot stop the service by
-force."""
-META_DATA_TIMEOUT_S = 5.0
+"""The least time that a request leaves an agent to stop a service: if it is killed meanwhile, it cannot stop the
+service by force."""
 LEFTOVER_S = 3.0
 """How long processes may outlive the service without counting as part of it, such as the ARP sender of IPaddr2."""
 TERMINATE_S = 10.0
@@ -190,8 +190,6 @@ DOCKER_AGENTS = {"heartbeat:docker", "heartbeat:docker-compose"}
 """The agents that report "not running" if their engine does not answer."""
 ENGINE_AGENTS = {*DOCKER_AGENTS, "heartbeat:podman", "heartbeat:VirtualDomain"}
 """The agents whose monitor hangs with their engine, while the service may run well."""
-PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
-"""The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
 
 _ParameterName: TypeAlias = Annotated[str, Meta(pattern=r"\A\w[\w-]*\Z", description="of letters, digits, _ and -")]
 _ParameterValue: TypeAlias = Annotated[str | bool | int | float | SecretFile, Meta(description="a string or a number")]
@@ -214,7 +212,7 @@ class OcfSettings(TypeSettings, frozen=True):
     validate: Flag = True
 
 
-class OcfDriver(Inspectable, Packaged):
+class OcfDriver(Inspectable, Killable, Packaged):
     """Manages the ``ocf`` services of one node. Agents identify a service by its name, without ``ocf:``, and
     parameters."""
 
@@ -225,6 +223,7 @@ class OcfDriver(Inspectable, Packaged):
     )
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0
+    can_continue_elsewhere = False  # no agent that may pass its start on to a daemon counts as contained
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -232,24 +231,17 @@ class OcfDriver(Inspectable, Packaged):
         OcfSettings.parse(sid, config)
 
     @staticmethod
-    def check_definition(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` if the agent is installed, and its meta-data reject the parameters."""
-        if is_agent_installed(sid, config):
-            _validate_with_meta_data(sid, config, _check_parameters(sid, config))
-
-    @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    def describe_uses(sid: str, config: Config) -> Uses:
         """Return the address, disk or directory that the agent's parameters name."""
         parameters = {name: _spell(value) for name, value in _check_parameters(sid, config).items()}
-        return list_agent_uses(agent_id(sid, config), _instance_name(sid), parameters)
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Whether the agent may have passed its start on to a daemon."""
-        return agent_id(sid, config) not in {*held_resources.CHECKS, *PROCESS_AGENTS}
+        agent = agent_id(sid, config)
+        exclusive = list_agent_uses(agent, _instance_name(sid), parameters)
+        # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
+        check = held_resources.CHECKS.get(agent)
+        return Uses(exclusive, [sid, *exclusive, f"{agent} at {check.get_name(parameters)}"] if check else ())
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ServiceDriver.check_containment`."""
+        """See :meth:`Killable.check_containment`."""
         agent = agent_id(sid, config)
         if agent in held_resources.CHECKS:
             return Containment(True, f"the kernel shows whether the resource of {agent} is released")
@@ -258,16 +250,12 @@ class OcfDriver(Inspectable, Packaged):
         with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
-    def find_output(self, sid: str, config: Config) -> Path:
-        """Return the log of the agent's actions. :mod:`hacore.node.reports.service_logs` limits its size."""
-        return service_file(self.home, sid, ".log")
-
-    def find_control_group(self, sid: str, config: Config) -> Path | None:
-        return ServiceProcesses(self.home, sid).cgroup.path
+    def read_details(self, sid: str, config: Config) -> Details:
+        return Details(service_file(self.home, sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the agent, the program with the agent's name, and the files that its parameters name."""
-        agent = _agent_path(sid, config)
+        agent = locate_agent(sid, config)
         values = map(str, _check_parameters(sid, config).values())
         return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
 
@@ -283,7 +271,7 @@ class OcfDriver(Inspectable, Packaged):
         if self._is_being_started(sid, config):
             return [PendingStart()]
         processes = ServiceProcesses(self.home, sid)
-        if not (agent := _agent_path(sid, config)).exists():
+        if not (agent := locate_agent(sid, config)).exists():
             return [Report("missing", f"cannot run {agent}: {os.strerror(errno.ENOENT)}"), processes.observe()]
         report = self._monitor(sid, config)
         if report.state == "running":
@@ -304,12 +292,6 @@ class OcfDriver(Inspectable, Packaged):
         """Return the answer of ``monitor``, without the searches for remains, which scan all processes."""
         report = self._monitor(sid, config)
         return [report, *_observe_pinged_address(sid, config)] if report.state == "running" else [report]
-
-    def list_probed_names(self, sid: str, config: Config) -> list[str]:
-        """Add the mount point: two services may mount one share there, and the agent cannot tell which of them has."""
-        check = held_resources.CHECKS.get(agent_id(sid, config))
-        held = [f"{agent_id(sid, config)} at {check.get_name(_parameters(sid, config))}"] if check else []
-        return [*super().list_probed_names(sid, config), *held]
 
     def _monitor(self, sid: str, config: Config) -> Report:
         agent, timeout_s = _agent_name(config), OcfSettings.get_timeout_s(config, "monitor_timeout_s")
@@ -348,11 +330,10 @@ class OcfDriver(Inspectable, Packaged):
             raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
         return result
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
-        stop_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
-        stop_s = stop_s if timeout_s is None else max(timeout_s, MIN_STOP_TIMEOUT_S)
+        stop_s = max(timeout_s, min(MIN_STOP_TIMEOUT_S, find_stop_timeout_s(self, config)))
         processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
         with as_service_error(sid):
             footprint.begin_stop(processes.cgroup.pids())
@@ -377,7 +358,7 @@ class OcfDriver(Inspectable, Packaged):
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
         if (survivors := ServiceProcesses(self.home, sid).kill()).found:
             return [survivors]
-        return [*self.stop(sid, config, None), *self.observe(sid, config)]
+        return [*self.stop(sid, config, find_stop_timeout_s(self, config)), *self.observe(sid, config)]
 
     def _footprint(self, sid: str, config: Config) -> Footprint:
         if agent_id(sid, config) in held_resources.CHECKS:
@@ -400,7 +381,7 @@ class OcfDriver(Inspectable, Packaged):
             # An agent that forks leaves a daemon with the command line of its start. Those with a check never do.
             if agent_id(sid, config) not in held_resources.CHECKS and self._footprint(sid, config).has_start_ended:
                 return False
-            command = [str(_agent_path(sid, config)), "start"]
+            command = [str(locate_agent(sid, config)), "start"]
             starters = [
                 process
                 for process in process_search.running_processes().values()
@@ -434,10 +415,10 @@ class OcfDriver(Inspectable, Packaged):
             raise error(f"{sid}: {_agent_name(config)} failed to {action} it: {_failure_reason(result)}")
 
     def _run_agent(self, sid: str, config: Config, action: str, timeout_s: float) -> ProcessResult:
-        agent, processes = _agent_path(sid, config), ServiceProcesses(self.home, sid)
+        agent, processes = locate_agent(sid, config), ServiceProcesses(self.home, sid)
         if not agent.exists():
             raise NotInstalledError(f"{sid}: cannot run {agent}: {os.strerror(errno.ENOENT)}")
-        variables = _agent_environment(sid, agent, _parameters(sid, config), self.node)
+        variables = make_agent_environment(sid, agent, _parameters(sid, config), self.node)
         variables["OCF_RESKEY_CRM_meta_timeout"] = f"{timeout_s * 1000:.0f}"
         if action == "monitor":
             variables["OCF_RESKEY_CRM_meta_interval"] = "10000"
@@ -446,39 +427,20 @@ class OcfDriver(Inspectable, Packaged):
         with as_service_error(sid):
             variables |= processes.create_mark() if action == "start" else processes.read_mark()
             cgroup = processes.create_cgroup() if action == "start" else processes.cgroup.entrance
+        log = service_file(self.home, sid, ".log")
         try:
             result = run(sid, (str(agent), action), timeout_s, variables, cgroup, leaves_daemons=action == "start")
         except HelperTimeoutError as problem:
-            self._log_action(sid, config, action, f"timed out after {timeout_s:g} s", problem)
+            log_action(log, _agent_name(config), action, f"timed out after {timeout_s:g} s", problem)
             raise
         if action != "monitor" or not _is_routine_monitor(result):
-            self._log_action(sid, config, action, f"exit code {result.code}", result)
+            log_action(log, _agent_name(config), action, f"exit code {result.code}", result)
         return result
-
-    def _log_action(
-        self, sid: str, config: Config, action: str, outcome: str, result: ProcessResult | HelperTimeoutError
-    ) -> None:
-        """Append the agent's output to the service's log, unless a monitor repeats the last entry."""
-        path, header = self.find_output(sid, config), f" {_agent_name(config)} {action}: {outcome}\n"
-        output = "".join(f"{text.rstrip()}\n" for text in (result.output, result.errors) if text.strip())
-        with suppress(OSError):  # a full disk must not change the result of an action
-            path.parent.mkdir(parents=True, exist_ok=True)
-            with os.fdopen(open_private(path, os.O_RDWR | os.O_APPEND), "a+b") as log:
-                if action != "monitor" or not _is_last_entry(log, header, output):
-                    log.write((time.strftime("%Y-%m-%d %H:%M:%S") + header + output).encode())
 
 
 def _is_routine_monitor(result: ProcessResult) -> bool:
     """Whether a monitor reports that the service runs, or reports without any output that it does not."""
     return result.code in RUNNING_CODES or (result.code == NOT_RUNNING and not (result.output or result.errors))
-
-
-def _is_last_entry(log: BinaryIO, header: str, output: str) -> bool:
-    """Whether the log ends with this entry. Numbers in the output may differ, because agents print times and PIDs."""
-    tail_bytes = 2 * len((header + output).encode())
-    log.seek(max(0, log.seek(0, os.SEEK_END) - tail_bytes))
-    _, found, last_output = log.read().decode(errors="replace").rpartition(header)
-    return bool(found) and re.sub(r"\d", "", last_output) == re.sub(r"\d", "", output)
 
 
 def _observe_resource(sid: str, config: Config) -> list[HeldResource]:
@@ -528,19 +490,15 @@ def _agent_name(config: Config) -> str:
 
 def agent_id(sid: str, config: Config) -> str:
     """Return PROVIDER:AGENT."""
-    agent = _agent_path(sid, config)
+    agent = locate_agent(sid, config)
     return f"{agent.parent.name}:{agent.name}"
-
-
-def is_agent_installed(sid: str, config: Config) -> bool:
-    return _agent_path(sid, config).exists()
 
 
 def _failure_reason(result: ProcessResult) -> str:
     return f"{ERROR_MEANINGS[result.code]}: {result.reason}" if result.code in ERROR_MEANINGS else result.reason
 
 
-def _agent_path(sid: str, config: Config) -> Path:
+def locate_agent(sid: str, config: Config) -> Path:
     """Return the path of the agent's program, which may not exist."""
     *_, provider, name = OcfSettings.get(sid, config, "agent").split(":")
     return Path(_root(), "resource.d", provider, name)
@@ -569,7 +527,7 @@ def _spell(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], node: str) -> dict[str, str]:
+def make_agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], node: str) -> dict[str, str]:
     """Return the environment variables that the OCF standard defines for agents."""
     return {
         "OCF_ROOT": _root(),
@@ -582,33 +540,3 @@ def _agent_environment(sid: str, agent: Path, parameters: Mapping[str, str], nod
         "LC_ALL": "C.UTF-8",
         **{f"OCF_RESKEY_{name}": value for name, value in parameters.items()},
     }
-
-
-def _read_meta_data(sid: str, config: Config) -> ElementTree.Element:
-    agent = _agent_path(sid, config)
-    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, _agent_environment(sid, agent, {}, ""))
-    try:
-        return ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
-    except ElementTree.ParseError as error:
-        raise ServiceError(f"{sid}: cannot parse the meta-data of {_agent_name(config)}: {error}") from error
-
-
-def _validate_with_meta_data(sid: str, config: Config, parameters: Collection[str]) -> None:
-    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters."""
-    meta_data = _read_meta_data(sid, config)
-    roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
-    if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
-        raise ServiceError(
-            f"{sid}: {_agent_name(config)} works only as a promotable clone, but hacore runs one instance and never "
-            "promotes it; use an agent for a single instance, on shared storage or after a member drbd:RESOURCE"
-        )
-    described = meta_data.iterfind("parameters/parameter")
-    known = {element.get("name", ""): element.get("required") == "1" for element in described}
-    for name in parameters:
-        if name not in known:
-            raise ServiceError(
-                f"{sid}: {_agent_name(config)} has no parameter {name!r} (known: {', '.join(sorted(known))})"
-            )
-    missing = [name for name, required in known.items() if required and name not in parameters]
-    if missing:
-        raise ServiceError(f"{sid}: {_agent_name(config)} requires the parameter {missing[0]!r}")

@@ -39,12 +39,14 @@ from hacore.core.evidence.observations import MainProcess, Observations, Pending
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    Details,
     Inspectable,
+    Killable,
     Packaged,
     ServiceError,
     Starters,
+    Uses,
     as_service_error,
-    get_duration_s,
 )
 from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
@@ -106,7 +108,7 @@ class ProcSettings(TypeSettings, frozen=True):
         return word[1] if word else ""
 
 
-class ProcessDriver(Inspectable, Packaged):
+class ProcessDriver(Inspectable, Killable, Packaged):
     """Manages the ``proc`` services of a node. ``home`` is the node's directory; ``services`` below it has locks and
     logs.
 
@@ -121,6 +123,7 @@ class ProcessDriver(Inspectable, Packaged):
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
     works_while_alive = True
+    can_continue_elsewhere = False  # the launcher is one of the service's processes
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -128,22 +131,17 @@ class ProcessDriver(Inspectable, Packaged):
         ProcSettings.parse(sid, config)
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    def describe_uses(sid: str, config: Config) -> Uses:
         """Return nothing: only its id identifies a command."""
-        return []
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Return False: the launcher is one of the service's processes."""
-        return False
+        return Uses()
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ServiceDriver.check_containment`."""
+        """See :meth:`Killable.check_containment`."""
         with as_service_error(sid):
             return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
 
-    def find_control_group(self, sid: str, config: Config) -> Path | None:
-        return ServiceProcesses(self.home, sid).cgroup.path
+    def read_details(self, sid: str, config: Config) -> Details:
+        return Details(self._file(sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the program with which the command begins."""
@@ -206,9 +204,8 @@ class ProcessDriver(Inspectable, Packaged):
                 advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
                 raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
-        timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
@@ -220,16 +217,12 @@ class ProcessDriver(Inspectable, Packaged):
             return [survivors, *footprint.finish_stop(until_s, was_orderly=was_orderly)]
 
     def kill(self, sid: str, config: Config) -> Observations:
-        """See :meth:`ServiceDriver.kill`. Does not wait for other starters and stoppers."""
+        """See :meth:`Killable.kill`. Does not wait for other starters and stoppers."""
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
         if (survivors := _kill(processes)).found:
             return [survivors]
         return [survivors, *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
-
-    def find_output(self, sid: str, config: Config) -> Path:
-        """Return the file with its standard output and standard error."""
-        return self._file(sid, ".log")
 
     # ------------------------------------------------------------------------------------------------- names and locks
 

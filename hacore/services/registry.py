@@ -14,44 +14,48 @@ from hacore.core.operations.driver import (
     Replicated,
     ServiceDriver,
     ServiceError,
-    ServiceType,
-    get_duration_s,
+    find_stop_timeout_s,
     split_config,
 )
 from hacore.core.protocol.requests import ServiceDescription
 from hacore.plugins import PluginError, Plugins
+from hacore.services.group import check_members, is_group, list_members, name_member
 
-SERVICE_TYPES = Plugins("hacore.services", ServiceType, "type")  # type: ignore[type-abstract] # a base
+SERVICE_TYPES = Plugins("hacore.services", ServiceDriver, "type", ["group"])  # type: ignore[type-abstract] # a base
 
 
-def find_type(sid: str) -> type[ServiceType]:
-    """Return the class of the type of ``sid``.
+def find_driver(sid: str) -> type[ServiceDriver]:
+    """Return the class that manages a service that is no group.
 
     Raises :class:`DriverUnavailableError`, or :class:`ServiceError` for a malformed id.
     """
     try:
-        return SERVICE_TYPES.load(check_sid(sid).partition(":")[0])
-    except InvalidNameError as problem:
-        raise ServiceError(str(problem)) from None
+        return SERVICE_TYPES.load(_require_valid_id(sid).partition(":")[0])
     except PluginError as problem:
         raise DriverUnavailableError(f"{sid}: {problem}") from None
 
 
-def find_driver(sid: str) -> type[ServiceDriver]:
-    """Return the class that manages a service that is no group. Raises like :func:`find_type`."""
-    if not issubclass(found := find_type(sid), ServiceDriver):
-        raise DriverUnavailableError(f"{sid}: {found.__name__} is not a subclass of ServiceDriver")
-    return found
+def _require_valid_id(sid: str) -> str:
+    try:
+        return check_sid(sid)
+    except InvalidNameError as problem:
+        raise ServiceError(str(problem)) from None
 
 
 def create_driver(sid: str, home: Path, node: str) -> ServiceDriver:
-    """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_type`."""
+    """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_driver`."""
     return find_driver(sid)(home.resolve(), node)
 
 
 def list_parts(sid: str, config: Config) -> list[Part]:
-    """Return the parts of a group in start order, or else the service itself. Raises :class:`ServiceError`."""
-    return find_type(sid).list_parts(sid, config)
+    """Return the parts of a group in start order, or else the service itself.
+
+    Raises :class:`ServiceError`, also if the driver of a part is unavailable.
+    """
+    parts = list_members(_require_valid_id(sid), config) if is_group(sid) else [Part(sid, config)]
+    for part in parts:
+        find_driver(part.sid)
+    return parts
 
 
 def stop_timeout_s(sid: str, config: Config) -> float:
@@ -59,20 +63,22 @@ def stop_timeout_s(sid: str, config: Config) -> float:
 
     Raises :class:`ServiceError`.
     """
-    return sum(
-        get_duration_s(part.config, "stop_timeout_s", find_driver(part.sid).stop_timeout_s)
-        for part in list_parts(sid, config)
-    )
+    return sum(find_stop_timeout_s(find_driver(part.sid), part.config) for part in list_parts(sid, config))
 
 
 def validate(sid: str, config: Config) -> None:
     """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
-    find_type(sid).validate(sid, config)
-
-
-def check_definition(sid: str, config: Config) -> None:
-    """See :meth:`ServiceDriver.check_definition`. ``sid`` is no group."""
-    find_type(sid).check_definition(sid, config)
+    if not is_group(sid):
+        find_driver(sid).validate(sid, config)
+        return
+    parts = list_parts(sid, config)
+    check_members(sid, config)
+    for part in parts:
+        try:
+            validate(*part)
+        except ServiceError as problem:
+            advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
+            raise ServiceError(f"{problem}; {advice}") from problem
 
 
 def list_exclusive_uses(sid: str, config: Config) -> list[str]:
@@ -81,28 +87,26 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
     Raises :class:`DriverUnavailableError`.
     """
     try:
-        return [sid, *find_type(sid).list_exclusive_uses(sid, config)]
+        if is_group(sid):  # an invalid part hides no other, because those before it are started all the same
+            return [sid, *(use for part in list_parts(sid, config) for use in list_exclusive_uses(*part))]
+        return [sid, *find_driver(sid).describe_uses(sid, config).exclusive]
     except DriverUnavailableError:
         raise
     except ServiceError:
         return [sid]
 
 
-def list_replicas(part: Part) -> list[str]:
-    """See :meth:`Replicated.list_replicas`. Raises :class:`ServiceError`."""
-    kind = find_type(part.sid)
-    return kind.list_replicas(*part) if issubclass(kind, Replicated) else []
-
-
 def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
-        kind, uses = find_type(sid), tuple(list_exclusive_uses(sid, config))
-        parts = list_parts(sid, config)
+        parts, uses = list_parts(sid, config), tuple(list_exclusive_uses(sid, config))
         instances = tuple(_name_instance(*part) for part in parts)
-        replicas = tuple(name for part in parts for name in list_replicas(part))
-        can_migrate = issubclass(kind, Migratable) and kind.can_migrate
-        return ServiceDescription(can_migrate, kind.is_identified_by_config, uses, instances, replicas=replicas)
+        replicas = tuple(part.sid for part in parts if issubclass(find_driver(part.sid), Replicated))
+        if is_group(sid):
+            return ServiceDescription(False, True, uses, instances, replicas=replicas)
+        driver = find_driver(sid)
+        can_migrate = issubclass(driver, Migratable) and driver.can_migrate
+        return ServiceDescription(can_migrate, driver.is_identified_by_config, uses, instances, replicas=replicas)
     except Exception as problem:  # a bug in a plug-in must not end one master after the other
         # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
         is_invalid = isinstance(problem, ServiceError) and not isinstance(problem, DriverUnavailableError)
@@ -113,7 +117,7 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
 
 def _name_instance(sid: str, config: Config) -> str:
     """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
-    if not find_type(sid).is_identified_by_config:
+    if not find_driver(sid).is_identified_by_config:
         return sid
     uses = list_exclusive_uses(sid, config)[1:]
     return ", ".join(uses) or f"{sid} {json.dumps(split_config(config)[0], sort_keys=True)}"

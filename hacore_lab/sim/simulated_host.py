@@ -37,11 +37,13 @@ from hacore.core.evidence.side_effects import SideEffect
 from hacore.core.evidence.storage import Barriers, find_pending_writes
 from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_own_parts, list_relevant
 from hacore.core.operations.driver import (
+    Claiming,
     Config,
     Containment,
+    Killable,
     Lockable,
     Migratable,
-    MoveFailedError,
+    NodeTies,
     Packaged,
     Part,
     Registered,
@@ -49,6 +51,7 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     StartRefusedError,
+    Uses,
 )
 from hacore.core.operations.host import ServiceHost, StartRecords
 from hacore.core.protocol.durations import CallTimeout
@@ -298,7 +301,7 @@ def _report_remains(remains: Iterable[SideEffect]) -> Observations:
     return (*_HAS_ENDED, *(Leftover(f"it has left {found}") for found in sorted(remains)))
 
 
-class SimulatedDriver(Lockable, Migratable, Packaged):
+class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     """The driver of all types."""
 
     def __init__(self, sim: SimulatorCore, node: Node) -> None:
@@ -307,21 +310,15 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
         self._engine = node.engine
 
     stop_timeout_s = 0.0
+    can_continue_elsewhere = False
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
         """Accept every configuration."""
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-        return [*describe_service(sid, config).uses]
-
-    def list_probed_names(self, sid: str, config: Config) -> list[str]:
-        return [name_part(_find_service(sid, config), sid)]
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        return False
+    def describe_uses(sid: str, config: Config) -> Uses:
+        return Uses(describe_service(sid, config).uses, [name_part(_find_service(sid, config), sid)])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         detected = self._services.uncontained - self._services.undetectable
@@ -364,7 +361,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
         if not was_running:
             self._engine.record_start(service)
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         service = _find_service(sid, config)
         if self._services.is_hidden(self.node, service):
             if not self._engine.has_container(service):
@@ -377,7 +374,7 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
         return self._observe_processes(service, sid)
 
     def kill(self, sid: str, config: Config) -> Observations:
-        return (*self.stop(sid, config, None), *self.observe(sid, config))
+        return (*self.stop(sid, config, 0), *self.observe(sid, config))
 
     def observe_software(self, sid: str, config: Config) -> Software:
         return Software((_find_service(sid, config),))
@@ -385,42 +382,39 @@ class SimulatedDriver(Lockable, Migratable, Packaged):
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         return self._services.find_lock(_find_service(sid, config))
 
-    def abort_operation(self, sid: str, config: Config) -> None:
-        """Abort the operation, which removes its lock."""
+    def unlock(self, sid: str, config: Config) -> None:
+        """Abort the operation, which removes its lock, or remove a stale lock."""
         service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
-        if self._services.is_locked(service):
+        if busy := self._services.find_lock(service):
+            if not (busy.is_in_progress or busy.operation in STALE_LOCKS):
+                raise ServiceError(f"{sid}: its lock is not known to be stale")
             self._sim.commit(
                 None, Transact({}, {RESOURCES: {**resources, service: {**resources[service], "lock": ""}}})
             )
 
-    def remove_lock(self, sid: str, config: Config) -> None:
-        if (busy := self._services.find_lock(_find_service(sid, config))) and busy.operation not in STALE_LOCKS:
-            raise ServiceError(f"{sid}: its lock is not known to be stale")
-        self.abort_operation(sid, config)
-
-    def has_local_data(self, sid: str, config: Config) -> bool:
-        if sid in self._services.pinned:
-            raise MoveFailedError(f"{sid}: its data cannot be moved")
-        return sid in self._services.with_local_data
+    def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
+        has_local_data = sid in self._services.with_local_data
+        return NodeTies("", has_local_data, f"{sid}: its data cannot be moved" if sid in self._services.pinned else "")
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         return self._services.move(self.node, sid)
 
 
-class GuestDriver(SimulatedDriver, Registered):
+class GuestDriver(SimulatedDriver, Claiming):
     """The type ``guest``, which can be started only on the node with which it is registered."""
 
-    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
+    def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
         def read_status(name: str) -> str | None:
             owner = self._sim.nodes[name]
             if not (owner.powered and self._machine.can_reach(owner)):
                 return None
             return "running" if sid in owner.running else "stopped"
 
-        return verdicts.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
+        holder = verdicts.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
+        return super().read_registration(sid, config, released_by)._replace(holder=holder)
 
-    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
-        if holder := self.find_holder(sid, config, released_by):
+    def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        if holder := self.read_registration(sid, config, released_by).holder:
             raise ServiceError(f"{sid}: it may run on {holder}")
         self._services.owners[sid] = self.node
 
@@ -431,7 +425,7 @@ class CopyDriver(SimulatedDriver):
     def _observe_processes(self, service: str, part: str) -> Observations:
         return _RUNS if service in self._machine.copies else super()._observe_processes(service, part)
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         if (service := _find_service(sid, config)) not in self._services.stuck:
             self._machine.copies.discard(service)
         return self._observe_processes(service, sid)
@@ -486,7 +480,7 @@ class SimulatedHost(ServiceHost):
         return [Part(part, {"part_of": sid}) for part in parts]
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
-        return self._driver.list_exclusive_uses(sid, config)
+        return [*self._driver.describe_uses(sid, config).exclusive]
 
     def get_driver(self, sid: str) -> ServiceDriver:
         return self._guests if sid.startswith("guest:") else self._driver

@@ -8,9 +8,8 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from hacore.core.operations.driver import Migratable
-from hacore.services import Config, ServiceError
-from hacore.services.registry import find_type
+from hacore.core.operations.driver import Killable, Migratable
+from hacore.services import Config, ServiceError, find_driver, list_parts, validate
 from hacore_lab.testing import ServiceCalls
 
 DriverCall: TypeAlias = Callable[..., Any]
@@ -73,12 +72,13 @@ class DriverContract:
         assert call("check_containment").is_contained or not was_contained
 
     def test_statements_need_no_programs(self, service: ExampleService, monkeypatch: pytest.MonkeyPatch) -> None:
-        driver = find_type(service.sid)
-        driver.validate(service.sid, service.config)
         monkeypatch.delattr("subprocess.Popen")
-        assert driver.list_exclusive_uses(service.sid, service.config) or not driver.is_identified_by_config
-        if issubclass(driver, Migratable) and driver.can_migrate:
-            assert driver.can_continue_elsewhere(service.sid, service.config)
+        validate(service.sid, service.config)
+        for part in list_parts(service.sid, service.config):
+            driver = find_driver(part.sid)
+            assert driver.describe_uses(*part).exclusive or not driver.is_identified_by_config
+            if issubclass(driver, Migratable) and driver.can_migrate:
+                assert not issubclass(driver, Killable) or driver.can_continue_elsewhere
 
 
 def _start(service: ExampleService, call: DriverCall) -> object:

@@ -6,7 +6,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from hacore.core.evidence.observations import Observations
-from hacore.services import Config, Containment, ServiceDriver, Starters, TypeSettings
+from hacore.services import Config, ServiceDriver, Starters, TypeSettings, Uses
 from hacore.services.proc import ProcessDriver
 
 
@@ -27,15 +27,8 @@ class SiteDriver(ServiceDriver):
         SiteSettings.parse(sid, config)
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-        return []  # it only reads, so other services may serve the same directory
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        return False  # no other daemon takes part in a start
-
-    def check_containment(self, sid: str, config: Config) -> Containment:
-        return ProcessDriver(self.home, self.node).check_containment(sid, {})
+    def describe_uses(sid: str, config: Config) -> Uses:
+        return Uses()  # it only reads, so other services may serve the same directory
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         return Starters(checked=(), found=())
@@ -48,9 +41,5 @@ class SiteDriver(ServiceDriver):
         options = ["--bind", "127.0.0.1", "--directory", site.root, str(site.port)]
         ProcessDriver(self.home, self.node).start(sid, {"command": [sys.executable, "-Im", "http.server", *options]})
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
-        settings = {"stop_timeout_s": self.stop_timeout_s, **config}
-        return ProcessDriver(self.home, self.node).stop(sid, settings, timeout_s)
-
-    def kill(self, sid: str, config: Config) -> Observations:
-        return ProcessDriver(self.home, self.node).kill(sid, {})
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
+        return ProcessDriver(self.home, self.node).stop(sid, {}, timeout_s)

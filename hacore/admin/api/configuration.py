@@ -569,7 +569,8 @@ def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
 
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
     """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
-    from hacore.services import check_definition, list_parts
+    from hacore.admin.api.agent_meta_data import check_parameters
+    from hacore.services import list_parts
 
     before = {}
     if old:
@@ -578,7 +579,7 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
     try:
         for part, settings in list_parts(sid, new.config):
             if part not in before or changed_start_settings(before[part], settings):
-                check_definition(part, settings)
+                check_parameters(part, settings)
     except ServiceError as problem:
         raise InvalidInputError(str(problem)) from None
 
@@ -588,15 +589,15 @@ def check_new_service(
 ) -> tuple[Condition, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
     from hacore.node.reports.collectors import find_missing
-    from hacore.services import NoSuchServiceError
+    from hacore.services import NoSuchServiceError, StartRefusedError
 
     risk = ""
     try:
         service = open_service(sid, resource.config, home, node)
         if refusal := service.check_starters().explain(sid, nodes):
             raise RefusedError(refusal)
-        risk = service.check_recovery()
-    except NoSuchServiceError as problem:
+        risk = check_recovery(service)
+    except (NoSuchServiceError, StartRefusedError) as problem:
         raise RefusedError(str(problem)) from None
     except ServiceError:
         pass  # the service may not be installed here, and each start checks again
@@ -606,31 +607,41 @@ def check_new_service(
     return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
 
 
+def check_recovery(service: Service) -> str:
+    """Return what prevents a recovery of the parts without a loss of data; else "". Raises ServiceError."""
+    from hacore.core.operations.driver import Inspectable
+
+    return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in service.select(Inspectable))))
+
+
 class _Couplings:
     """Finds the managed services that this node's configuration ties to each other, without comparing all pairs."""
 
     def __init__(self, configured: Mapping[str, Resource], home: Path, node: str) -> None:
-        self._services: dict[str, Service] = {}
-        self._suspects: defaultdict[str, set[str]] = defaultdict(set)
+        from hacore.services import list_exclusive_uses
+
+        self._reasons: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        """By service, and by the other service."""
         users: defaultdict[str, set[str]] = defaultdict(set)
+        coupled = {}
         for sid, resource in _list_managed(configured).items():
             with suppress(ServiceError):
-                self._services[sid] = open_service(sid, resource.config, home, node)
-                for use in self._services[sid].list_uses():
+                uses = list_exclusive_uses(sid, resource.config)
+                for use in uses:
                     users[use].add(sid)
-        for sid, service in self._services.items():
-            with suppress(ServiceError):
-                for other in {user for use in service.list_coupled_uses() for user in users[use]} - {sid}:
-                    self._suspects[sid].add(other)
-                    self._suspects[other].add(sid)
+                coupled[sid] = open_service(sid, resource.config, home, node).list_coupled_uses().difference(uses)
+        for sid, ties in coupled.items():
+            for use in sorted(ties, reverse=True):
+                for other in users[use]:
+                    reason = f"{other} manages {use}, which this node's configuration ties to {sid}"
+                    self._reasons[sid][other] = self._reasons[other][sid] = reason
 
     def refuse(self, sid: str) -> None:
         """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
-        for other in sorted(self._suspects[sid]):
-            with suppress(ServiceError):
-                if coupling := self._services[sid].find_coupling(self._services[other]):
-                    advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
-                    raise RefusedError(f"{sid} could run twice, because {coupling}; {advice}")
+        if reasons := self._reasons[sid]:
+            other = min(reasons)
+            advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
+            raise RefusedError(f"{sid} could run twice, because {reasons[other]}; {advice}")
 
 
 def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Condition]:
@@ -670,7 +681,7 @@ def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]
 def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
     """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
     from hacore.services import list_parts
-    from hacore.services.libvirt import read_disks
+    from hacore.services.libvirt.guest_advice import read_disks
 
     disks = {}
     for sid, resource in resources.items():

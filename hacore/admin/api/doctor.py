@@ -291,7 +291,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     for sid, resource in resources_of(snapshot).items():
         try:
             service = open_service(sid, resource.config, state_path(directory, node), node)
-            search, risk = service.check_starters(), service.check_recovery()
+            search, risk = service.check_starters(), configuration.check_recovery(service)
         except ServiceError as problem:
             yield fail(Code.SERVICE_UNCHECKED, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue

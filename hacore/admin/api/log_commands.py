@@ -14,7 +14,7 @@ from hacore.core.operations.driver import Config, Inspectable
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.stores import StoreError
 from hacore.services import list_parts
-from hacore.services.registry import find_type
+from hacore.services.registry import find_driver
 
 
 def find_log_commands(
@@ -83,5 +83,5 @@ def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[P
 
 
 def _find_output(sid: str, config: Config, home: Path, node: str) -> Path | str | None:
-    kind = find_type(sid)
-    return kind(home.resolve(), node).find_output(sid, config) if issubclass(kind, Inspectable) else None
+    kind = find_driver(sid)
+    return kind(home.resolve(), node).read_details(sid, config).output if issubclass(kind, Inspectable) else None

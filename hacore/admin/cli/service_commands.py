@@ -194,9 +194,11 @@ class TypeListingCommand(click.Command):
 
     @property
     def help(self) -> str | None:
+        from hacore.services.group import GROUP_USAGE
         from hacore.services.registry import SERVICE_TYPES
 
-        lines = (f"  {line}" for driver in SERVICE_TYPES.load_all()[0].values() for line in driver.usage)
+        usages = sorted([GROUP_USAGE, *(driver.usage for driver in SERVICE_TYPES.load_all()[0].values())])
+        lines = (f"  {line}" for usage in usages for line in usage)
         return self._help.replace("{types}", "\n".join(lines))
 
     @help.setter

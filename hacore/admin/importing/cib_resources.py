@@ -8,6 +8,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Literal
 
+from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters
 from hacore.admin.importing.cib_document import (
     INFINITY,
     Cib,
@@ -21,8 +22,7 @@ from hacore.admin.importing.cib_document import (
 )
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
-from hacore.services import check_definition, validate
-from hacore.services.ocf import PROMOTABLE_AGENTS
+from hacore.services import validate
 
 CLONE_TAGS = ("clone", "master", "master_slave")
 UNIT_CLASSES = {"systemd", "service", "lsb"}
@@ -250,7 +250,7 @@ class CibResources:
         try:
             validate(sid, config)
             if primitive.kind == "ocf" and (key := (config["agent"], *config["parameters"])) not in self._checked:
-                check_definition(sid, config)
+                check_parameters(sid, config)
                 self._checked.add(key)
         except ServiceError as problem:
             reason = str(problem).removeprefix(f"{sid}: ")

@@ -196,12 +196,14 @@ class PackageActivity:
 
 @dataclass(frozen=True, slots=True)
 class Software:
-    """The files and units through which a package upgrade can affect a service."""
+    """The installed files and units of a service, through which an upgrade or another service can affect it."""
 
     programs: tuple[str, ...]
     """Their paths or names."""
     unit_files: tuple[str, ...] = ()
     units: Sequence[Unit] = ()
+    coupled_uses: Collection[str] = ()
+    """What these units start or stop with the service, or what makes it do so, named like exclusive uses."""
 
 
 class EtcdContact(StrEnum):

@@ -3,13 +3,17 @@
 A driver observes and acts. It returns :mod:`hacore.core.evidence.observations`, from which
 :mod:`hacore.core.evidence.verdicts` decides whether the service works, and whether it has ended. A driver may use the
 same verdicts to choose its next step. Each method may raise :class:`ServiceError`; that never counts as an end.
+
+A type implements the six abstract methods of :class:`ServiceDriver`. Each capability below it is optional, and its lack
+is safe: hacore then resets the node instead of killing the service, stops and starts the service instead of migrating
+it, and so on.
 """
 
 from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -156,50 +160,27 @@ class Starters:
         return f"{sid}: only hacore may start it, but {'; '.join((*self.found, *advice))}"
 
 
-class ServiceType(ABC):
-    """The statements about a type of service that are the same on all nodes. A group has nothing else."""
+class Uses(NamedTuple):
+    """What a service manages besides its id."""
+
+    exclusive: Sequence[str] = ()
+    """What no other service may manage, such as ``nginx.service``, an address or a disk."""
+    probed_names: Sequence[str] = ()
+    """What a probe recognizes the service by, unless that is its id and its exclusive uses. A probe cannot tell apart
+    services that share such a name."""
+
+
+class ServiceDriver(ABC):
+    """Manages the services of one type on one node. Several threads and processes may call it at the same time.
+
+    No answer on which safety depends has a default, so a driver that omits one cannot be loaded.
+    """
 
     usage: ClassVar[tuple[str, ...]]
     """The lines of `hacore add --help`: what a service of this type is, and its settings."""
     is_identified_by_config: ClassVar[bool]
     """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
     exclusive uses, too."""
-
-    @staticmethod
-    def list_parts(sid: str, config: Config) -> list[Part]:
-        """Return the services that this one consists of, in start order."""
-        return [Part(sid, config)]
-
-    @staticmethod
-    @abstractmethod
-    def validate(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started.
-
-        Does no input or output, so all machines get the same answer.
-        """
-
-    @staticmethod  # noqa: B027 - optional
-    def check_definition(sid: str, config: Config) -> None:
-        """Raise :class:`ServiceError` if valid settings contradict what this machine has installed, such as an agent.
-
-        Commands call this only for a new service, and for new settings that take effect at a start.
-        """
-
-    @staticmethod
-    @abstractmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
-        """Return what no other service may manage, such as ``nginx.service``, an address or a disk.
-
-        Does no input or output, so all nodes get the same answer.
-        """
-
-
-class ServiceDriver(ServiceType):
-    """Manages the services of one type on one node. Several threads and processes may call it at the same time.
-
-    No answer on which safety depends has a default, so a driver that omits one cannot be loaded.
-    """
-
     stop_timeout_s: ClassVar[float]
     """How long a service may take to stop before it is killed, if neither request nor configuration sets a timeout."""
     works_while_alive: ClassVar[bool] = False
@@ -220,11 +201,39 @@ class ServiceDriver(ServiceType):
         """Manage the services of ``node``, whose files are below the resolved path ``home``. ``emit`` logs events."""
         self.home, self.node, self.emit = home, node, emit
 
+    @staticmethod
+    @abstractmethod
+    def validate(sid: str, config: Config) -> None:
+        """Raise :class:`ServiceError`, with a one-line message, if the service could never be started.
+
+        Does no input or output, so all machines get the same answer.
+        """
+
+    @staticmethod
+    @abstractmethod
+    def describe_uses(sid: str, config: Config) -> Uses:
+        """Return what the service manages. Does no input or output, so all nodes get the same answer."""
+
+    @abstractmethod
+    def check_starters(self, sid: str, config: Config) -> Starters:
+        """Search for anything else that would start the service here. A start is refused if there is any."""
+
     @abstractmethod
     def observe(self, sid: str, config: Config) -> Observations:
         """Return what this node shows of the service, without starting or stopping anything.
 
         Once an observation shows that the service runs, those that only search for its remains may be left out.
+        """
+
+    @abstractmethod
+    def start(self, sid: str, config: Config) -> None:
+        """Start the service unless it is running; return as soon as the start is in progress."""
+
+    @abstractmethod
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
+        """Stop the service, by force after ``timeout_s`` seconds.
+
+        Returns the observations afterwards. They must cover all that the service may have left.
         """
 
     def glance(self, sid: str, config: Config) -> Observations:
@@ -234,59 +243,32 @@ class ServiceDriver(ServiceType):
         """
         return self.observe(sid, config)
 
-    @abstractmethod
-    def start(self, sid: str, config: Config) -> None:
-        """Start the service unless it is running; return as soon as the start is in progress."""
 
-    @abstractmethod
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
-        """Stop the service, by force after ``timeout_s`` seconds (None: the timeout in the service's configuration).
-
-        Returns the observations afterwards. They must cover all that the service may have left.
-        """
-
-    @abstractmethod
-    def kill(self, sid: str, config: Config) -> Observations:
-        """Send SIGKILL to the service at once, release what it holds without processes; return like :meth:`stop`."""
-
-    @staticmethod
-    @abstractmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Whether another daemon or node may complete an interrupted start or migration, despite :meth:`kill`."""
-
-    @abstractmethod
-    def check_containment(self, sid: str, config: Config) -> Containment:
-        """Return whether :meth:`kill` can show the end of the service. Otherwise only a reset of the node can.
-
-        Changes nothing, and works whether or not the service runs. An error counts as not contained.
-        """
-
-    @abstractmethod
-    def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search for anything else that would start the service here. A start is refused if there is any."""
-
-    def list_probed_names(self, sid: str, config: Config) -> list[str]:
-        """Return what :meth:`observe` recognizes the service by. It cannot tell apart services that share a name."""
-        return [sid, *self.list_exclusive_uses(sid, config)]
+def find_stop_timeout_s(driver: ServiceDriver | type[ServiceDriver], config: Config) -> float:
+    """Return how long a service may take to stop before it is killed, unless a request sets another timeout."""
+    return get_duration_s(config, "stop_timeout_s", driver.stop_timeout_s)
 
 
 # ------------------------------------------------------------------------------------------- optional capabilities
 
 
-class Adoptable(ServiceDriver):
-    """A start records something that a service also needs if it was found running."""
+class Killable(ServiceDriver):
+    """A kill can show the end of the service. Otherwise an isolated node that has the service is reset."""
+
+    can_continue_elsewhere: ClassVar[bool]
+    """Whether another daemon or node may complete an interrupted start or migration of a contained service, despite
+    :meth:`kill`."""
 
     @abstractmethod
-    def adopt(self, sid: str, config: Config) -> None:
-        """Record that for a service that was found running."""
+    def check_containment(self, sid: str, config: Config) -> Containment:
+        """Return whether :meth:`kill` can show the end of this service. Otherwise only a reset of the node can.
 
-
-class Coupled(ServiceDriver):
-    """The node's own configuration ties the service to other things that hacore can manage, as unit files do."""
+        Changes nothing, and works whether or not the service runs. An error counts as not contained.
+        """
 
     @abstractmethod
-    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
-        """Return what starts or stops with the service, or makes it do so, named like exclusive uses."""
+    def kill(self, sid: str, config: Config) -> Observations:
+        """Send SIGKILL to the service at once, release what it holds without processes; return like :meth:`stop`."""
 
 
 class Lockable(ServiceDriver):
@@ -294,13 +276,13 @@ class Lockable(ServiceDriver):
 
     @abstractmethod
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
-        """Return the lock, here or where :meth:`Registered.take_over` would take the service from. Changes nothing."""
+        """Return the lock, here or where :meth:`Claiming.claim` would take the service from. Changes nothing."""
 
-    def abort_operation(self, sid: str, config: Config) -> None:
-        """End the operations on the service, for a shutdown of this node."""
+    def unlock(self, sid: str, config: Config) -> None:
+        """End the operation that locks the service here, or else remove the lock that an interrupted one has left.
 
-    def remove_lock(self, sid: str, config: Config) -> None:
-        """Remove a lock that no operation holds, after fencing. Raises :class:`ServiceError` if a lock remains."""
+        Called for a shutdown of this node, and after fencing. Raises :class:`ServiceError` if it must leave the lock.
+        """
         if busy := self.find_lock(sid, config, ()):
             raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")
 
@@ -319,41 +301,40 @@ class Migratable(ServiceDriver):
         so the migration is repeated until that is known.
         """
 
-    def has_local_data(self, sid: str, config: Config) -> bool:
-        """Whether the stopped service must be moved with :meth:`migrate`, because its data is on this node only.
 
-        Raises :class:`MoveFailedError` if that data cannot be moved.
-        """
-        return False
-
-
-class Packaged(ServiceDriver):
-    """The service may run software from the node's packages. It is left alone while these are upgraded."""
+class Claiming(ServiceDriver):
+    """Another manager, such as systemd or Proxmox VE, needs a record that this node manages the service."""
 
     @abstractmethod
-    def observe_software(self, sid: str, config: Config) -> Software:
-        """Return that software, whether or not the service runs. Called only while the package manager is active."""
+    def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Make that record. Called before each start, and for a service that was found running.
+
+        ``released_by`` are the nodes on which hacore has ended the service. Raises :class:`ServiceError` if the record
+        names any other node.
+        """
+
+
+class NodeTies(NamedTuple):
+    """What ties a service to one node outside hacore."""
+
+    holder: str = ""
+    """The other node with which the service is registered, and on which it may run."""
+    has_local_data: bool = False
+    """Whether its data is on this node only, so that even the stopped service needs :meth:`Migratable.migrate`."""
+    obstacle: str = ""
+    """Why that data cannot be moved: a line for operators."""
 
 
 class Registered(ServiceDriver):
-    """The service belongs to one node outside hacore, too. ``released_by``: the nodes on which hacore has ended it."""
+    """The service belongs to one node outside hacore, too."""
 
     @abstractmethod
-    def find_holder(self, sid: str, config: Config, released_by: Collection[str]) -> str:
-        """Return the other node with which the service is registered, and on which it may run; else ""."""
-
-    @abstractmethod
-    def take_over(self, sid: str, config: Config, released_by: Collection[str]) -> None:
-        """Register the service with this node, before its start. Raises :class:`ServiceError` if it has a holder."""
+    def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
+        """Return its ties. None of the nodes in ``released_by`` holds it, unless it was started there again."""
 
 
 class Replicated(ServiceDriver):
-    """The service's data has a replica on each of two nodes."""
-
-    @staticmethod
-    @abstractmethod
-    def list_replicas(sid: str, config: Config) -> list[str]:
-        """Return the exclusive uses that are replicated. Does no input or output."""
+    """The service's data has a replica on each of two nodes. The service's id is also the name of that data."""
 
     @abstractmethod
     def read_replica(self, sid: str, config: Config) -> ReplicaReport | None:
@@ -367,32 +348,43 @@ class Replicated(ServiceDriver):
         """
 
 
-class SelfChecking(ServiceDriver):
-    """The service may bring a health check along, as the image of a container does."""
+class Packaged(ServiceDriver):
+    """The service may run software from the node's packages. It is left alone while these are upgraded."""
 
     @abstractmethod
-    def find_health_check(self, sid: str, config: Config) -> Config:
-        """Return its settings; {} if there is none. A configured check replaces it. Called at each probe."""
+    def observe_software(self, sid: str, config: Config) -> Software:
+        """Return that software, whether or not the service runs."""
+
+
+class Details(NamedTuple):
+    """What a node shows of a service besides its state."""
+
+    output: Path | str | None = None
+    """Its log file, or the systemd units or FIELD=VALUE of its journal lines."""
+    control_group: Path | None = None
+    """The directory that shows its usage."""
+    size: tuple[float, int] | None = None
+    """The processors (0 for all) and bytes of memory that are configured for it outside hacore."""
+    health_check: Config = {}  # noqa: RUF012 - a Mapping is not changed
+    """The settings of a check that it has brought along, as an image does. A configured check replaces it."""
 
 
 class Inspectable(ServiceDriver):
-    """Answers for operators and for placement. Safety depends on none of them, so each has a default."""
+    """Answers for operators, for placement and for health checks. Safety depends on none, so each has a default."""
+
+    brings_health_check: ClassVar[bool] = False
+    """Whether :attr:`Details.health_check` may be set. Each probe then calls :meth:`read_details`."""
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Raise :class:`ServiceError` if this node lacks something for a start, such as an image."""
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """Return what prevents a recovery without a loss of data; else "". Raises :class:`NoSuchServiceError`."""
+        """Return what prevents a recovery without a loss of data; else "". Only operators' commands call this.
+
+        They refuse a new service if it raises :class:`NoSuchServiceError` or :class:`StartRefusedError`.
+        """
         return ""
 
-    def find_output(self, sid: str, config: Config) -> Path | str | None:
-        """Return the service's log file, or the systemd units or FIELD=VALUE of its journal lines; else None."""
-        return None
-
-    def find_control_group(self, sid: str, config: Config) -> Path | None:
-        """Return the directory of the control group that shows the service's usage."""
-        return None
-
-    def read_size(self, sid: str, config: Config) -> tuple[float, int] | None:
-        """Return the processors (0 for all) and bytes of memory that are configured for the service outside hacore."""
-        return None
+    def read_details(self, sid: str, config: Config) -> Details:
+        """Return those details that can be read now."""
+        return Details()

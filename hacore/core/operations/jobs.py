@@ -12,10 +12,14 @@ from hacore.core.evidence.detached_parts import Repair, assign_roles
 from hacore.core.evidence.health import HealthTracker, find_last_to_start
 from hacore.core.evidence.verdicts import Context, GroupJudgement
 from hacore.core.operations.driver import (
+    Claiming,
     Config,
     Lockable,
+    Migratable,
     MoveFailedError,
+    NodeTies,
     NotInstalledError,
+    Registered,
     ServiceError,
     StartRefusedError,
     possible_configs,
@@ -24,7 +28,7 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.group_repair import GroupRepair
 from hacore.core.operations.host import ServiceHost
-from hacore.core.operations.service import Service, is_upgrading, require_end
+from hacore.core.operations.service import Service, find_own_check, is_upgrading, require_end
 from hacore.core.protocol.requests import (
     PACKAGE_UPGRADE,
     WHOLE,
@@ -99,12 +103,14 @@ class JobOperations:
         """
         checks = dict(self._job.checks)
         with suppress(ServiceError):
-            checks = self._open(self._job.config).find_health_checks() | checks
+            for part in self._host.list_parts(self._sid, self._job.config):
+                if check := find_own_check(self._host.get_driver(part.sid), part):
+                    checks.setdefault(WHOLE if part.sid == self._sid else part.sid.partition(":")[2], check)
         if checks and self._stopped_members:
             with suppress(ServiceError):
                 roles = self._open(self._read_record() or self._job.config).roles
-                for part in roles.disabled:
-                    checks.pop(part.partition(":")[2], None)
+                for disabled in roles.disabled:
+                    checks.pop(disabled.partition(":")[2], None)
                 if roles.disabled - roles.optional:
                     checks.pop(WHOLE, None)
         return self._job if checks == self._job.checks else replace(self._job, checks=checks)
@@ -114,21 +120,29 @@ class JobOperations:
         if outcome.code not in {"success", "failed", "down"} or self._host.started.read(self._sid) is not None:
             return outcome
         with self._host.take_turn(self._job):
-            return replace(outcome, holder=self._open(self._job.config).find_holder(self._job.released_by))
+            return replace(outcome, holder=next((it.holder for it in self._read_registrations() if it.holder), ""))
+
+    def _read_registrations(self) -> list[NodeTies]:
+        parts = self._open(self._job.config).select(Registered)
+        return [driver.read_registration(*part, self._job.released_by) for driver, part in parts]
 
     def _find_lock(self) -> Busy | None:
         if is_upgrading(self._host, self._job):
             return Busy(PACKAGE_UPGRADE)
         with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again
-            return self._open(self._job.config).find_lock(self._job.released_by)
+            for driver, part in self._open(self._job.config).select(Lockable):
+                if busy := driver.find_lock(*part, self._job.released_by):
+                    return busy
         return None
 
     def _add_local_data(self, found: Observation) -> Observation:
-        try:
-            return replace(found, has_local_data=self._open(self._job.config).has_local_data())
-        except MoveFailedError as problem:
-            self._host.report_problem(self._sid, problem)
-            return replace(found, has_local_data=True, is_pinned=True)
+        for registration in self._read_registrations():
+            if registration.obstacle:
+                self._host.report_problem(self._sid, MoveFailedError(registration.obstacle))
+                return replace(found, has_local_data=True, is_pinned=True)
+            if registration.has_local_data:
+                return replace(found, has_local_data=True)
+        return found
 
     def _probe_locked(self, busy: Busy) -> Observation:
         """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""
@@ -278,7 +292,8 @@ class JobOperations:
     def _prepare_start(self, config: Config) -> None:
         service = self._open(config)
         self._host.require_current(part for part in service.parts if part.sid not in service.roles.detached)
-        service.take_over(self._job.released_by)
+        for driver, part in service.select(Claiming):
+            driver.claim(*part, self._job.released_by)
 
     def restart_parts(self, request: RestartMembers) -> None:
         """See :class:`RestartMembers`."""
@@ -333,17 +348,17 @@ class JobOperations:
 
         def unlock() -> None:
             for driver, part in self._open(request.config).select(Lockable):
-                if isinstance(request, RemoveLock):
-                    driver.remove_lock(*part)
-                else:
-                    driver.abort_operation(*part)
+                driver.unlock(*part)
 
         return self._try(unlock)
 
     def migrate(self, request: Migrate) -> bool:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
+        config = with_timeouts_of(request.config, self._read_record())
+        if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
+            return False
         try:
-            has_moved = self._open(with_timeouts_of(request.config, self._read_record())).migrate(request.target)
+            has_moved = driver.migrate(self._sid, config, request.target)
         except MoveFailedError as problem:
             self.failure = problem
             self._host.report_problem(self._sid, problem)

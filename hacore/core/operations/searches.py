@@ -15,7 +15,7 @@ from contextlib import suppress
 from hacore.core.evidence.verdicts import YES, Context, judge
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, possible_configs
 from hacore.core.operations.host import ServiceHost
-from hacore.core.operations.service import Service, collect, require_end
+from hacore.core.operations.service import Service, collect, list_probed_names, require_end
 from hacore.core.protocol.requests import Job
 
 
@@ -115,7 +115,7 @@ class CopySearch:
         with suppress(ServiceError):  # an invalid configuration starts nothing
             for config in possible_configs(service.config, self.host.started.read(service.sid)):
                 names |= Service(self.host, service.sid, config).list_probed_names()
-        return not names.isdisjoint(self.host.get_driver(part.sid).list_probed_names(*part))
+        return not names.isdisjoint(list_probed_names(self.host.get_driver(part.sid), part))
 
     # A real node overrides the following, because they depend on its engines and on its neighbours.
 

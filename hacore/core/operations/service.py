@@ -30,35 +30,32 @@ from hacore.core.evidence.verdicts import (
     judge_group,
 )
 from hacore.core.operations.driver import (
-    Adoptable,
+    Claiming,
     Config,
     Containment,
-    Coupled,
     Inspectable,
-    Lockable,
-    Migratable,
+    Killable,
     NotInstalledError,
     Packaged,
     Part,
-    Registered,
-    SelfChecking,
     ServiceDriver,
     ServiceError,
     Starters,
     StartRefusedError,
     as_service_error,
-    get_duration_s,
+    find_stop_timeout_s,
     possible_configs,
     with_timeouts_of,
 )
 from hacore.core.operations.host import ServiceHost
-from hacore.core.protocol.requests import WHOLE, Busy, EmitEvent, Job, Migrate, Start
+from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start
 
 D = TypeVar("D", bound=ServiceDriver)
 
 MAX_START_S = 3600.0
 """How long a group waits for a part whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
 START_POLL_INTERVAL_S = 0.1
+NOT_KILLABLE = Containment(False, "hacore cannot kill services of its type")
 
 
 def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Observations:
@@ -68,6 +65,19 @@ def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Obser
     except (ServiceError, OSError) as problem:
         text = str(problem).removeprefix(f"{part.sid}: ")
         return [Report("missing", text) if isinstance(problem, NotInstalledError) else Unknown(text)]
+
+
+def list_probed_names(driver: ServiceDriver, part: Part) -> Sequence[str]:
+    """Return the names by which a probe recognizes the part."""
+    uses = driver.describe_uses(*part)
+    return uses.probed_names or [part.sid, *uses.exclusive]
+
+
+def find_own_check(driver: ServiceDriver, part: Part) -> Config:
+    """Return the health check that the running part has brought along; {} if it has none."""
+    if isinstance(driver, Inspectable) and driver.brings_health_check:
+        return driver.read_details(*part).health_check
+    return {}
 
 
 def require_end(sid: str, observations: Observations) -> None:
@@ -133,13 +143,13 @@ class Service:
 
     def adopt(self, found: GroupJudgement) -> None:
         """Treat the parts that run already as started, so that errors of their agents count from now on."""
-        for part in self.parts:
-            if self.is_group and part.sid not in found.running:
-                continue
-            if self.is_group:
+        running = [part for part in self.parts if part.sid in found.running or not self.is_group]
+        if self.is_group:
+            for part in running:
                 self.host.started.write_part(part)
-            if isinstance(driver := self._drivers[part.sid], Adoptable):
-                driver.adopt(*part)
+        for driver, part in self.select(Claiming):
+            if part in running:
+                driver.claim(*part, ())
 
     # ---------------------------------------------------------------------------------------------------- starting
 
@@ -185,8 +195,7 @@ class Service:
                 return
 
     def _ends_start(self, part: Part, last: str) -> bool:
-        driver = self._drivers[part.sid]
-        return part.sid == last or (isinstance(driver, SelfChecking) and bool(driver.find_health_check(*part)))
+        return part.sid == last or bool(find_own_check(self._drivers[part.sid], part))
 
     def _start_alone(self, part: Part) -> None:
         """Start a service or a part, unless anything else would start it, too."""
@@ -245,10 +254,7 @@ class Service:
         if not self.is_group:
             self.stop_alone(self.parts[0], timeout_s)
             return
-        own_s = {
-            part.sid: get_duration_s(part.config, "stop_timeout_s", self._drivers[part.sid].stop_timeout_s)
-            for part in self.parts
-        }
+        own_s = {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
         total_s = sum(own_s.values())
         for part in self._list_unstopped(self.parts):
             share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
@@ -257,9 +263,12 @@ class Service:
     def kill(self) -> None:
         """Kill the parts in reverse order. After an error the watchdog ends the rest."""
         for part in self._list_unstopped(self.parts):
+            driver = self._drivers[part.sid]
             try:
                 with as_service_error(part.sid):
-                    require_end(part.sid, self._drivers[part.sid].kill(*part))
+                    # A part that cannot be killed is not contained, so a reset follows its stop in any case.
+                    remains = driver.kill(*part) if isinstance(driver, Killable) else driver.stop(*part, 0)
+                require_end(part.sid, remains)
             except NotInstalledError as problem:
                 if self.is_group:  # callers would take it for "no part can run here"
                     raise ServiceError(str(problem)) from problem
@@ -269,8 +278,11 @@ class Service:
 
     def stop_alone(self, part: Part, timeout_s: float | None) -> None:
         """Stop one part and verify its end, without regard to records or to the other parts."""
+        driver = self._drivers[part.sid]
+        if timeout_s is None:
+            timeout_s = find_stop_timeout_s(driver, part.config)
         with as_service_error(part.sid):
-            require_end(part.sid, self._drivers[part.sid].stop(*part, timeout_s))
+            require_end(part.sid, driver.stop(*part, timeout_s))
 
     def stop_part(self, part: Part, timeout_s: float | None) -> None:
         """Stop one part of a group, verify its end, and remove its record."""
@@ -317,14 +329,11 @@ class Service:
 
     # ----------------------------------------------------------------------- questions that are put to all parts
 
-    def can_continue_elsewhere(self) -> bool:
-        """Whether another daemon or node may complete an interrupted start or migration of any part."""
-        return any(self._drivers[part.sid].can_continue_elsewhere(*part) for part in self.parts)
-
     def check_containment(self) -> Containment:
         """Return the first part that is not contained, if there is one."""
         for part in self.parts:
-            containment = self._drivers[part.sid].check_containment(*part)
+            driver = self._drivers[part.sid]
+            containment = driver.check_containment(*part) if isinstance(driver, Killable) else NOT_KILLABLE
             if not self.is_group:
                 return containment
             if not containment.is_contained:
@@ -342,57 +351,16 @@ class Service:
             found=tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found),
         )
 
-    def find_coupling(self, other: Service) -> str:
-        """Return something that one of the services manages, and that starts or stops with the other; else ""."""
-        for first, second in ((self, other), (other, self)):
-            if shared := (first.list_coupled_uses() - first.list_uses()) & second.list_uses():
-                return f"{second.sid} manages {min(shared)}, which this node's configuration ties to {first.sid}"
-        return ""
-
     def list_coupled_uses(self) -> set[str]:
         """Return what starts or stops with the parts on this node."""
-        return {use for driver, part in self.select(Coupled) for use in driver.list_coupled_uses(*part)}
-
-    def list_uses(self) -> set[str]:
-        """Return what the parts manage exclusively."""
-        return {use for part in self.parts for use in self._drivers[part.sid].list_exclusive_uses(*part)}
+        with as_service_error(self.sid):
+            return {
+                use for driver, part in self.select(Packaged) for use in driver.observe_software(*part).coupled_uses
+            }
 
     def list_probed_names(self) -> set[str]:
         """Return the names by which probes recognize the parts."""
-        return {name for part in self.parts for name in self._drivers[part.sid].list_probed_names(*part)}
-
-    def find_lock(self, released_by: Collection[str]) -> Busy | None:
-        """Return the first lock of any part."""
-        locks = (driver.find_lock(*part, released_by) for driver, part in self.select(Lockable))
-        return next(filter(None, locks), None)
-
-    def find_holder(self, released_by: Collection[str]) -> str:
-        """Return the holder of the first part that has one."""
-        holders = (driver.find_holder(*part, released_by) for driver, part in self.select(Registered))
-        return next(filter(None, holders), "")
-
-    def take_over(self, released_by: Collection[str]) -> None:
-        """Register all parts with this node."""
-        for driver, part in self.select(Registered):
-            driver.take_over(*part, released_by)
-
-    def has_local_data(self) -> bool:
-        """Whether any part has data on this node only."""
-        return any(driver.has_local_data(*part) for driver, part in self.select(Migratable))
-
-    def migrate(self, target: str) -> bool:
-        """Migrate the service, and return whether it is on the target now. A group cannot be migrated."""
-        driver = self._drivers.get(self.sid)
-        return isinstance(driver, Migratable) and driver.migrate(*self.parts[0], target)
-
-    def find_health_checks(self) -> dict[str, Config]:
-        """Return the checks that running parts have brought along, by the name of a part or WHOLE."""
-        checks = {part.sid: driver.find_health_check(*part) for driver, part in self.select(SelfChecking)}
-        return {WHOLE if sid == self.sid else sid.partition(":")[2]: check for sid, check in checks.items() if check}
-
-    def check_recovery(self) -> str:
-        """Return what prevents a recovery of the parts without a loss of data; else ""."""
-        return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in self.select(Inspectable))))
+        return {name for part in self.parts for name in list_probed_names(self._drivers[part.sid], part)}
 
 
 def is_upgrading(host: ServiceHost, job: Job) -> bool:
@@ -436,10 +404,16 @@ def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start
     service has ended.
     """
     kill_instances(host, sid, config)
-    if interrupted and Service(host, sid, interrupted.config).can_continue_elsewhere():
+    if interrupted and _can_continue_elsewhere(host, sid, interrupted.config):
         operation = "migration" if isinstance(interrupted, Migrate) else "start"
         raise ServiceError(f"{sid}: cannot verify that its interrupted {operation} has ended")
     host.started.remove(sid)
+
+
+def _can_continue_elsewhere(host: ServiceHost, sid: str, config: Config) -> bool:
+    """Whether another daemon or node may complete an interrupted start or migration of any part."""
+    drivers = (host.get_driver(part.sid) for part in host.list_parts(sid, config))
+    return any(not isinstance(driver, Killable) or driver.can_continue_elsewhere for driver in drivers)
 
 
 def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:

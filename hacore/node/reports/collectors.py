@@ -226,7 +226,7 @@ class LoadCollector(Collector[LoadReport]):
         for sid in local - self._asked:
             with suppress(Exception):  # one driver must not prevent the report
                 service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
-                sizes = [driver.read_size(*part) for driver, part in service.select(Inspectable)]
+                sizes = [driver.read_details(*part).size for driver, part in service.select(Inspectable)]
                 if known := [size for size in sizes if size]:
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
@@ -251,7 +251,7 @@ class LoadCollector(Collector[LoadReport]):
         with suppress(Exception):  # a service that cannot be measured counts as using nothing
             service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
             for driver, part in service.select(Inspectable):
-                cgroup = driver.find_control_group(*part)
+                cgroup = driver.read_details(*part).control_group
                 if cgroup and cgroup.exists():
                     readings.append(read_cgroup(cgroup))
         return _add(readings)

@@ -20,7 +20,7 @@ from hacore.node.stores import Store
 from hacore.services import NotInstalledError, StartRefusedError
 from hacore.services.execution import pause
 from hacore.services.local_host import open_service
-from hacore.services.registry import list_replicas
+from hacore.services.registry import find_driver
 
 PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""
@@ -46,9 +46,9 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
         """Raise :class:`StartRefusedError` unless the store confirms now that this node may start these parts."""
         handlers: Handlers = {replica_runs.AwaitRetry: lambda request: pause(request.duration_s)}
         for part in parts:
-            for name in list_replicas(part):
+            if issubclass(find_driver(part.sid), Replicated):
                 try:
-                    run_on_store(replica_runs.require_current(self._node, name), self._store, handlers)
+                    run_on_store(replica_runs.require_current(self._node, part.sid), self._store, handlers)
                 except RefusedError as refusal:
                     raise StartRefusedError(f"{part.sid}: {refusal}") from None
 
@@ -93,6 +93,6 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
     def _find_user(self, name: str, service: Part) -> tuple[Replicated, Part]:
         """Return the part that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
         for driver, part in open_service(*service, self._home, self._node).select(Replicated):
-            if name in driver.list_replicas(*part):
+            if name == part.sid:
                 return driver, part
         raise NotInstalledError(f"{service.sid} no longer uses {name}")

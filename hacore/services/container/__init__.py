@@ -19,7 +19,7 @@ import re
 import shlex
 import shutil
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -33,16 +33,17 @@ from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
     Config,
     Containment,
+    Details,
     Inspectable,
+    Killable,
     Lockable,
     NotProvisionedError,
     Packaged,
-    SelfChecking,
     ServiceError,
     Starters,
     StartRefusedError,
+    Uses,
     as_service_error,
-    get_duration_s,
 )
 from hacore.core.protocol.requests import JSON, Busy
 from hacore.linux import procfs
@@ -51,12 +52,12 @@ from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.services import systemctl
+from hacore.services.container.container_advice import describe_local_data
 from hacore.services.container.container_engine import (
     Container,
     Engine,
     Layout,
     Stranger,
-    describe_local_data,
     require_mounts,
 )
 from hacore.services.execution import await_turn, pause, wait_until
@@ -112,7 +113,7 @@ class _Record(msgspec.Struct):
     """Why the start has failed."""
 
 
-class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
+class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     """Manages the ``container`` services of one node."""
 
     usage = (
@@ -121,6 +122,8 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
     )
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 30.0
+    can_continue_elsewhere = False  # the engine cannot complete a start in a sealed slice
+    brings_health_check = True
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -136,18 +139,13 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
             raise ServiceError(f"{sid}: remove {name} from 'options'; {advice}")
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    def describe_uses(sid: str, config: Config) -> Uses:
         """Return the name of the container or project, and the Compose file."""
         files = [os.path.normpath(str(config["compose"]))] if "compose" in config else []
-        return [f"the container {sid.partition(':')[2]}", *files]
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Return False: the engine cannot complete a start in a sealed slice."""
-        return False
+        return Uses([f"the container {sid.partition(':')[2]}", *files])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ServiceDriver.check_containment`."""
+        """See :meth:`Killable.check_containment`."""
         service = _Service(sid, config)
         record = service.read()
         if record and not record.containers:
@@ -176,13 +174,12 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Name the first data that a restart or a move would leave behind."""
-        return next(self._list_risks(sid, config), "")
-
-    def _list_risks(self, sid: str, config: Config) -> Iterator[str]:
         engine = Engine(sid, config)
         with suppress(ServiceError):  # the file may be on a disk of the group
             for layout in _list_layouts(engine, config, _read_project(engine, config)):
-                yield from (f"{sid}: {risk}" for risk in describe_local_data(engine, layout))
+                for risk in describe_local_data(engine, layout):
+                    return f"{sid}: {risk}"
+        return ""
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the main process of each container, except for jobs that have completed while a server runs."""
@@ -211,7 +208,7 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
             strangers = service.find_strangers() if service.read() else []
         return next((Busy(f"container {stranger.name}") for stranger in strangers if stranger.is_one_off), None)
 
-    def abort_operation(self, sid: str, config: Config) -> None:
+    def unlock(self, sid: str, config: Config) -> None:
         engine = Engine(sid, config)
         running = [stranger for stranger in engine.list_strangers() if stranger.is_running]
         if names := [stranger.name for stranger in running if stranger.is_one_off]:
@@ -227,14 +224,10 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
             names = [stranger.name for stranger in service.engine.list_strangers() if stranger.is_running]
         return [Processes(", ".join(names))]
 
-    def find_health_check(self, sid: str, config: Config) -> Config:
-        return (_Service(sid, config).read() or _Record()).health_check
-
-    def find_control_group(self, sid: str, config: Config) -> Path:
-        return _Service(sid, config).cgroup.path
-
-    def find_output(self, sid: str, config: Config) -> str:
-        return f"SYSLOG_IDENTIFIER={sid}"
+    def read_details(self, sid: str, config: Config) -> Details:
+        service = _Service(sid, config)
+        check = (service.read() or _Record()).health_check
+        return Details(f"SYSLOG_IDENTIFIER={sid}", service.cgroup.path, health_check=check)
 
     def start(self, sid: str, config: Config) -> None:
         """Replace what is left of earlier starts by new containers."""
@@ -256,9 +249,8 @@ class ContainerDriver(Inspectable, Lockable, Packaged, SelfChecking):
         if (found := judge(sid, self.observe(sid, config))).state != "running":
             raise ServiceError(found.explain())
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send each container its stop signal, the newest first. They share the time by their grace periods."""
-        timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s) if timeout_s is None else timeout_s
         service, until_s = _Service(sid, config), now_s() + timeout_s
         with as_service_error(sid):
             running = [container for container in (service.read() or _Record()).containers if container.is_alive()]

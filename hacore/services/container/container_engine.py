@@ -6,7 +6,7 @@ import json
 import re
 import shutil
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import islice, pairwise
 from pathlib import Path
@@ -18,7 +18,7 @@ import msgspec
 from hacore.core.operations.driver import Config, ServiceError, as_service_error
 from hacore.core.protocol.requests import JSON
 from hacore.linux import procfs
-from hacore.linux.shared_storage import find_unmounted, is_local
+from hacore.linux.shared_storage import find_unmounted
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, run
 from hacore.services.starters import is_available
@@ -268,9 +268,6 @@ def _is_namespace(path: str) -> bool:
     return False
 
 
-_NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
-
-
 class Volume(NamedTuple):
     """A volume or bind mount of a container."""
 
@@ -328,7 +325,7 @@ def _get_bound_directory(options: Mapping[str, str]) -> str:
     return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
 
 
-def _list_paths(engine: Engine, source: str) -> list[str]:
+def list_volume_paths(engine: Engine, source: str) -> list[str]:
     """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
     if source and not source.startswith("/"):
         with suppress(ServiceError):  # the start creates it
@@ -343,30 +340,7 @@ def _list_paths(engine: Engine, source: str) -> list[str]:
 def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
     """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
     sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
-    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
+    for path in dict.fromkeys(path for source in sources for path in list_volume_paths(engine, source)):
         with as_service_error(engine.sid):
             if point := find_unmounted(path):
                 raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
-
-
-def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
-    """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
-    declared: dict[str, object] = {}
-    with suppress(ServiceError):  # the image may be missing
-        declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
-    targets = {volume.target.rstrip("/") for volume in layout.volumes}
-    implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
-    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
-        if not source:
-            yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
-        elif paths := _list_paths(engine, source):
-            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
-                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
-        elif not _is_shared_volume(engine, source):
-            yield f"each node has its own volume {source}, so its data does not move"
-
-
-def _is_shared_volume(engine: Engine, name: str) -> bool:
-    with suppress(ServiceError):
-        return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
-    return False

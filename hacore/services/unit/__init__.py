@@ -19,8 +19,7 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Annotated, ClassVar
 
@@ -47,17 +46,18 @@ from hacore.core.evidence.units import (
     update_memory,
 )
 from hacore.core.operations.driver import (
-    Adoptable,
+    Claiming,
     Config,
     Containment,
-    Coupled,
+    Details,
     Inspectable,
+    Killable,
     NoSuchServiceError,
     Packaged,
     ServiceError,
     Starters,
+    Uses,
     as_service_error,
-    get_duration_s,
 )
 from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
@@ -109,7 +109,7 @@ class UnitSettings(TypeSettings, frozen=True):
     """By default, it has the name of the timer."""
 
 
-class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
+class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     """Manages the ``unit`` services of one node."""
 
     usage = (
@@ -119,6 +119,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
     )
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
+    can_continue_elsewhere = False  # a kill cancels the job that systemd has queued
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -130,21 +131,16 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         UnitSettings.parse(sid, config)
         if "job" in config and not is_timer(unit_name(sid, config)):
             raise ServiceError(f"{sid}: only a timer has a 'job'; remove that setting, or add unit:NAME.timer")
-        for name in SystemdDriver.list_exclusive_uses(sid, config):
+        for name in SystemdDriver.describe_uses(sid, config).exclusive:
             if name.endswith(("@.service", "@.timer")):
                 raise ServiceError(f"{sid}: {name} is a template; add one of its instances, with a name after the @")
             if name == unit_hold.HACORE_UNIT:
                 raise ServiceError(f"{sid}: hacore runs on every node, and cannot be one of its own services")
 
     @staticmethod
-    def list_exclusive_uses(sid: str, config: Config) -> list[str]:
+    def describe_uses(sid: str, config: Config) -> Uses:
         """Return the unit's name, and for a timer also that of its job."""
-        return [name for name in (unit_name(sid, config), _name_job(sid, config)) if name]
-
-    @staticmethod
-    def can_continue_elsewhere(sid: str, config: Config) -> bool:
-        """Return False: :meth:`kill` cancels the job that systemd has queued."""
-        return False
+        return Uses([name for name in (unit_name(sid, config), _name_job(sid, config)) if name])
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts, and once they are down, their side effects."""
@@ -155,7 +151,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         return [Units(units), *self._footprint(reader).list_leftovers()]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        """See :meth:`ServiceDriver.check_containment`."""
+        """See :meth:`Killable.check_containment`."""
         with as_service_error(sid):
             reader = self._open(sid, config)
             units = reader.read()
@@ -171,13 +167,17 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
             return self._footprint(reader).check_containment(_join_pids(units), *reader.properties)
 
     def observe_software(self, sid: str, config: Config) -> Software:
-        """Return the units, their files or init scripts, and the programs of their start commands."""
+        """Return the units, their files or init scripts, and the programs of their start commands.
+
+        Coupled with the service are all names of the units, the units of which they are part, and those they pull in.
+        """
         reader = self._open(sid, config)
         units = reader.read()
         shown = [reader.properties[unit.name] for unit in units]
         programs = re.findall(r"\{ path=(\S+)", "\n".join(properties["ExecStart"] for properties in shown))
         files = (properties["SourcePath"] or properties["FragmentPath"] for properties in shown)
-        return Software(tuple(programs), tuple(files), units)
+        coupled = {name for properties in shown for name in split_names(properties, "Names", "PartOf")}
+        return Software(tuple(programs), tuple(files), units, coupled.union(*(unit.links.pulls_in for unit in units)))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search systemd, the containers and guests that the unit's commands name, and those that it has started.
@@ -192,28 +192,16 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
             started = starters.check_workloads(self._footprint(reader).list_own_workloads())
             return Starters.join([_check_systemd_starters(reader, units), named, started])
 
-    def list_coupled_uses(self, sid: str, config: Config) -> set[str]:
-        """Return all names of the unit and its parts, the units of which they are part, and those that they pull in."""
-        with as_service_error(sid):
-            reader = self._open(sid, config)
-            units = reader.read()
-        names = {name for unit in units for name in split_names(reader.properties[unit.name], "Names", "PartOf")}
-        return names | {name for unit in units for name in unit.links.pulls_in}
-
-    def find_control_group(self, sid: str, config: Config) -> Path | None:
-        """Return the first cgroup that exists: for a wrapper, that of its instance."""
+    def read_details(self, sid: str, config: Config) -> Details:
+        """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""
         reader, root = self._open(sid, config), find_root()
-        with as_service_error(sid):
-            populated = [unit.name for unit in reader.read() if unit.pids]
-        paths = [path for name in populated for path in list_cgroup_paths(reader.properties[name])]
-        return root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
-
-    def find_output(self, sid: str, config: Config) -> str:
-        """Return the names of the unit and its parts, or only that of the unit if systemd does not answer."""
-        name = unit_name(sid, config)
-        with suppress(ServiceError, OSError):
-            return " ".join(unit.name for unit in self._open(sid, config).read())
-        return name
+        try:
+            units = reader.read()
+        except (ServiceError, OSError):  # the journal has its output all the same
+            return Details(reader.name)
+        paths = [path for unit in units if unit.pids for path in list_cgroup_paths(reader.properties[unit.name])]
+        cgroup = root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
+        return Details(" ".join(unit.name for unit in units), cgroup)
 
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
@@ -228,7 +216,7 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
         units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(units):
             raise ServiceError(f"{sid}: {failure}")
-        self._hold(sid, units)  # only now, because systemd forgets the order of a unit that is down
+        self.claim(sid, config, ())  # only now, because systemd forgets the order of a unit that is down
 
     def _start_unit(self, reader: UnitReader, units: Sequence[Unit]) -> None:
         footprint, began_s = self._footprint(reader), now_s()
@@ -245,21 +233,16 @@ class SystemdDriver(Adoptable, Coupled, Inspectable, Packaged):
             root, shown = find_root(), reader.properties.values()
             footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
 
-    def adopt(self, sid: str, config: Config) -> None:
-        """Leave the stop of the units at a shutdown to hacore."""
-        with as_service_error(sid):
-            self._hold(sid, self._open(sid, config).read())
-
-    def _hold(self, sid: str, units: Sequence[Unit]) -> None:
+    def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
+        """Leave the stop of the running units at a shutdown to hacore."""
         try:
+            units = self._open(sid, config).read()
             unit_hold.hold(sid, [unit.name for unit in _select_holdable(units) if not is_down(unit)])
-        except ServiceError as problem:  # the unit runs as well without it
+        except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
-    def stop(self, sid: str, config: Config, timeout_s: float | None) -> Observations:
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Stop the units with systemd, kill their remaining processes after the timeout, and await the side effects."""
-        if timeout_s is None:
-            timeout_s = get_duration_s(config, "stop_timeout_s", self.stop_timeout_s)
         reader = self._open(sid, config)
         units, footprint = self._begin_stop(reader)
         _request_stop(reader, units)

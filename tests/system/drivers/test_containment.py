@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.services import Config, ServiceError, check_definition, validate
+from hacore.admin.api.agent_meta_data import check_parameters
+from hacore.services import Config, ServiceError, validate
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
@@ -338,6 +339,6 @@ def test_other_kinds_of_units_are_refused(sid: str) -> None:
 def test_agents_that_need_promotion_are_refused() -> None:
     for name in ("conntrackd", "galera"):
         with pytest.raises(ServiceError, match="works only as a promotable clone"):
-            check_definition("ocf:it", {"agent": f"heartbeat:{name}"})
+            check_parameters("ocf:it", {"agent": f"heartbeat:{name}"})
     for name in ("pgsql", "mysql"):
-        check_definition("ocf:it", {"agent": f"heartbeat:{name}"})
+        check_parameters("ocf:it", {"agent": f"heartbeat:{name}"})

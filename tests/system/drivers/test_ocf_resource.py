@@ -12,9 +12,10 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.api.agent_meta_data import check_parameters
 from hacore.linux import process_search
 from hacore.linux.control_group import find_cgroup
-from hacore.services import Config, ServiceError, check_definition, ocf, validate
+from hacore.services import Config, ServiceError, ocf, validate
 from hacore.services.execution import helper_process
 from hacore.services.footprint import Footprint
 from hacore.services.service_processes import ServiceProcesses
@@ -42,7 +43,7 @@ def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
 def test_dummy(resource: ServiceCalls, tmp_path: Path) -> None:
     config = {"agent": "heartbeat:Dummy", "parameters": {"state": f"{tmp_path}/state"}}
     validate(SID, config)
-    check_definition(SID, config)
+    check_parameters(SID, config)
     assert not resource.probe(SID, config)
     for _ in range(2):
         resource.start(SID, config)
@@ -66,7 +67,7 @@ def test_killed_service_is_broken_until_stopped(resource: ServiceCalls, tmp_path
     parameters = {"binfile": "/bin/sleep", "cmdline_options": 1000, "pidfile": f"{tmp_path}/pid"}
     config = {"agent": "ocf:heartbeat:anything", "parameters": parameters}
     validate(SID, config)
-    check_definition(SID, config)
+    check_parameters(SID, config)
     resource.start(SID, config)
     try:
         assert resource.probe(SID, config)
@@ -131,7 +132,7 @@ def test_ip_address(resource: ServiceCalls, agent: "FakeAgent", namespace: str) 
         return subprocess.run(["ip", "-n", namespace, "address"], check=True, capture_output=True, text=True).stdout
 
     validate(SID, config)
-    check_definition(SID, config)
+    check_parameters(SID, config)
     assert not resource.probe(SID, config)
     resource.start(SID, config)
     assert "192.0.2.7/24" in addresses()
@@ -161,7 +162,7 @@ def test_ip_address(resource: ServiceCalls, agent: "FakeAgent", namespace: str) 
 )
 def test_parameters_are_checked_with_the_agents_meta_data(config: dict[str, Any], message: str) -> None:
     with pytest.raises(ServiceError) as error:
-        check_definition(SID, config)
+        check_parameters(SID, config)
     assert str(error.value) == f"{SID}: {message}"
 
 
@@ -190,7 +191,7 @@ def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], m
 def test_configuration_is_valid_without_the_agent(resource: ServiceCalls) -> None:
     config = {"agent": "test:NoSuch", "parameters": {"any": 1}}
     validate(SID, config)
-    check_definition(SID, config)
+    check_parameters(SID, config)
     asked: tuple[Callable[[], object], ...] = (
         lambda: resource.probe(SID, config),
         lambda: resource.start(SID, config),
@@ -225,7 +226,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeAgent:
 
 
 def read_log(home: Path) -> str:
-    log = ocf.OcfDriver(home, "node1").find_output(SID, {})
+    log = Path(str(ocf.OcfDriver(home, "node1").read_details(SID, {}).output))
     assert isinstance(log, Path)
     return log.read_text() if log.exists() else ""
 
@@ -419,4 +420,4 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: ServiceCall
 def test_invalid_meta_data_is_reported(agent: FakeAgent, meta_data: str) -> None:
     agent.write(f"printf '{meta_data}'")
     with pytest.raises(ServiceError, match=r"^ocf:it: cannot parse the meta-data of test:it"):
-        check_definition(SID, agent.config)
+        check_parameters(SID, agent.config)

@@ -1,5 +1,6 @@
 """Guests with locks, tasks and local disks, with stand-ins for Proxmox's programs."""
 
+import re
 import signal
 from pathlib import Path
 from typing import Any
@@ -69,14 +70,14 @@ def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
     resource = pve.resource(CT)
     resource.start(CT, {})
     with pve.run_backup(CT, "stopped"):
-        resource.abort_operation(CT, {})
+        resource.unlock(CT, {})
         assert (resource.find_lock(CT, {}, ()), pve.state(CT)) == (None, "running")
 
 
 def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     with pve.run_task("qmrollback", "100", "trap '' TERM; echo; read line") as task:
         monkeypatch.setattr(guests, "ABORT_WAIT_S", 0.2)
-        pve.resource(VM).abort_operation(VM, {})
+        pve.resource(VM).unlock(VM, {})
         assert task.wait() == -signal.SIGKILL
 
 
@@ -104,10 +105,10 @@ def test_stale_lock_is_removed_on_the_fenced_node(pve: FakeProxmox, offline: str
     resource = pve.resource(VM)
     assert [bool(resource.find_lock(VM, {}, [node])) for node in ("pve1", "pve3")] == [True, False]
     with pytest.raises(ServiceError, match="it is locked on pve1"):
-        resource.take_over(VM, {}, ["pve1"])
-    resource.remove_lock(VM, {})
+        resource.claim(VM, {}, ["pve1"])
+    resource.unlock(VM, {})
     assert pve.config(VM).read_text() == "cores: 2\n\n[old]\nlock: snapshot\n"
-    resource.take_over(VM, {}, ["pve1"])
+    resource.claim(VM, {}, ["pve1"])
     resource.start(VM, {})
 
 
@@ -122,7 +123,7 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
     assert busy
     assert busy.is_in_progress == (lock == "backup")
     with pytest.raises(ServiceError, match="not known to be stale"):
-        pve.resource(VM).remove_lock(VM, {})
+        pve.resource(VM).unlock(VM, {})
 
 
 @pytest.mark.parametrize(
@@ -136,14 +137,13 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
 )
 def test_local_disks_are_found(pve: FakeProxmox, settings: str, *, is_local: bool) -> None:
     pve.config(VM).write_text(f"{settings}\n")
-    assert pve.resource(VM).has_local_data(VM, {}) == is_local
+    assert pve.resource(VM).read_registration(VM, {}, ()).has_local_data == is_local
     assert bool(pve.resource(VM).check_recovery(VM, {})) == is_local
 
 
 def test_bind_mount_cannot_be_moved(pve: FakeProxmox) -> None:
     pve.config(CT).write_text("mp0: /srv/data,mp=/data\n")
-    with pytest.raises(MoveFailedError, match=r"/srv/data cannot be moved.*shared=1"):
-        pve.resource(CT).has_local_data(CT, {})
+    assert re.search(r"/srv/data cannot be moved.*shared=1", pve.resource(CT).read_registration(CT, {}, ()).obstacle)
 
 
 @EACH_SID
@@ -179,7 +179,7 @@ def test_replica_is_used_only_on_request_and_only_if_the_disks_are_away(
     pve.write_members(offline=str(case["offline"]))
     problem = ""
     try:
-        pve.resource(VM).take_over(VM, {"recover_from_replica": case["accepts_loss"]}, ["pve1"])
+        pve.resource(VM).claim(VM, {"recover_from_replica": case["accepts_loss"]}, ["pve1"])
     except ServiceError as error:
         problem = str(error)
     assert refusal in problem

@@ -379,7 +379,7 @@ def test_configuration_is_moved_from_a_fenced_node(proxmox_cluster: FakeProxmox,
     proxmox_cluster.write_members(offline="pve1")
     resource = proxmox_cluster.resource(sid)
     assert not resource.probe(sid, {})
-    resource.take_over(sid, {}, ["pve1"])
+    resource.claim(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve2"]
     resource.start(sid, {})
     assert resource.probe(sid, {})
@@ -388,7 +388,7 @@ def test_configuration_is_moved_from_a_fenced_node(proxmox_cluster: FakeProxmox,
 @EACH_SID
 def test_configuration_is_moved_from_an_online_node_if_stopped(proxmox_cluster: FakeProxmox, sid: str) -> None:
     proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.resource(sid).take_over(sid, {}, ["pve1"])
+    proxmox_cluster.resource(sid).claim(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve2"]
     kind = "qemu" if sid == "vm:100" else "lxc"
     assert proxmox_cluster.calls("get") == [
@@ -403,7 +403,7 @@ def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, si
     resource = proxmox_cluster.resource(sid)
     assert not resource.probe(sid, {})
     with pytest.raises(ServiceError, match="pve1 has its configuration, and it may run there"):
-        resource.take_over(sid, {}, ["pve1"])
+        resource.claim(sid, {}, ["pve1"])
     assert proxmox_cluster.nodes_with(sid) == ["pve1"]
 
 
@@ -411,10 +411,10 @@ def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) 
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(quorate=0, offline="pve1")
     with pytest.raises(ServiceError, match="has no quorum"):
-        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
+        proxmox_cluster.resource("vm:100").claim("vm:100", {}, ["pve1"])
     proxmox_cluster.write("pve/.members", "{")
     with pytest.raises(ServiceError, match="did not print a JSON object"):
-        proxmox_cluster.resource("vm:100").take_over("vm:100", {}, ["pve1"])
+        proxmox_cluster.resource("vm:100").claim("vm:100", {}, ["pve1"])
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
 
 
@@ -422,7 +422,7 @@ def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
     resource = proxmox_cluster.resource("vm:999")
     assert not resource.probe("vm:999", {})
     with pytest.raises(ServiceError, match="no node has a guest with this id"):
-        resource.take_over("vm:999", {}, ["pve1"])
+        resource.claim("vm:999", {}, ["pve1"])
 
 
 @pytest.mark.parametrize("offline", ["", "pve1"])
@@ -435,9 +435,11 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(
     service = open_service(sid, config, proxmox_cluster.directory, "pve2")
     with pytest.raises(ServiceError):
         service.start()
-    with pytest.raises(ServiceError, match="pve1 has its configuration"):
-        service.take_over(["pve3"])
-    assert [service.find_holder([node]) for node in ("pve3", "pve1")] == ["pve1", ""]
+    for part in service.parts:
+        driver = proxmox_cluster.resource(part.sid)
+        with pytest.raises(ServiceError, match="pve1 has its configuration"):
+            driver.claim(*part, ["pve3"])
+        assert [driver.read_registration(*part, [node]).holder for node in ("pve3", "pve1")] == ["pve1", ""]
     assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
 
 
@@ -562,4 +564,4 @@ def test_size_is_that_of_the_current_configuration(
 ) -> None:
     sid = "ct:101" if "lxc" in file else "vm:100"
     proxmox_cluster.write(f"pve/nodes/pve1/{file}", text)
-    assert proxmox_cluster.resource(sid).read_size(sid, {}) == size
+    assert proxmox_cluster.resource(sid).read_details(sid, {}).size == size

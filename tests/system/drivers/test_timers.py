@@ -49,7 +49,7 @@ def test_running_job_ends_with_its_timer(machine: SystemdMachine, job: str, acti
     start_job(machine, job)
     assert is_running(machine, SID)
     assert machine.call_resource("check_containment", SID, {})["is_contained"]
-    assert machine.call_resource("find_output", SID, {}) == "it.timer it.service"
+    assert machine.call_resource("read_details", SID, {})[0] == "it.timer it.service"
     machine.call_resource(action[0], SID, {}, *action[1:])
     assert not has_process(machine, "sleep 1000")
     assert not is_running(machine, SID)
@@ -134,7 +134,7 @@ def test_other_timer_of_the_job_is_a_starter(machine: SystemdMachine) -> None:
 def test_idle_job_that_would_pull_in_a_unit_is_coupled_and_not_contained(machine: SystemdMachine) -> None:
     machine.write_unit("it-db.service", "ExecStart=sleep 1001")
     write_timer(machine, LATER, f"{LONG_JOB}\n[Unit]\nWants=it-db.service")
-    assert "it-db.service" in machine.call_resource("list_coupled_uses", SID, {})
+    assert "it-db.service" in machine.call_resource("observe_software", SID, {})["coupled_uses"]
     assert "pulls in it-db.service" in machine.call_resource("check_containment", SID, {})["reason"]
 
 

@@ -19,6 +19,7 @@ from typing import Any, Generic, TypeVar
 
 import pytest
 
+from hacore.core.operations.driver import Details
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
 from tests.support.etcd.network import Network, needs_namespaces
@@ -220,3 +221,8 @@ class EngineCluster(LabCluster[EngineMachine]):
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         super().__init__(path, cleanup, EngineMachine)
+
+
+def read_details(call: Callable[[str], Any]) -> Any:
+    """Return a driver's details by their names, which JSON has dropped."""
+    return Details(*call("read_details"))

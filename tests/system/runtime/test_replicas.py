@@ -23,7 +23,6 @@ from hacore.core.operations.driver import Replicated
 class Plugin(ProcessDriver, Replicated):
     repeat_claim = lambda *_: None
     validate = staticmethod(lambda sid, config: None)
-    list_replicas = staticmethod(lambda sid, config: [sid])
 
     def start(self, sid, config):
         with open(Path(__file__).parent / "promotions", "a") as file:

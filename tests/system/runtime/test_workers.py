@@ -245,7 +245,7 @@ def test_few_commands_that_seem_to_delegate_start_together(node: WorkerNode) -> 
         may_end.set()
         assert becomes_true(lambda: not node.workers.list_jobs())
     for sid, command in commands.items():
-        node.workers.get_driver(sid).kill(sid, {"command": command})
+        node.workers.get_driver(sid).stop(sid, {"command": command}, 0)
     assert (together, len(settling)) == (len(commands) - 1, len(commands))
 
 

@@ -64,7 +64,7 @@ def alpha(lab: Lab) -> Iterator[RemoteDriver]:
     driver = RemoteDriver(lab.alpha)
     with driver.pipe:
         yield driver
-        driver("kill")
+        driver("stop", None)
 
 
 class TestDrbd(DriverContract):

@@ -63,7 +63,6 @@ def test_coupling_is_found_in_both_directions(
     cluster: FakeCluster, ties: dict[str, set[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (cluster.directory / "hacore.toml").write_text('node = "node1"')
-    monkeypatch.setattr(Service, "list_uses", lambda service: {service.sid})
     monkeypatch.setattr(Service, "list_coupled_uses", lambda service: ties.get(service.sid, set()))
     with Cluster.open(cluster.directory) as api:
         api.apply(write_file(cluster, 2))

@@ -18,7 +18,6 @@ from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
-from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd
@@ -26,6 +25,7 @@ from hacore.proxmox.backend import CorosyncError, CorosyncTimeouts
 from hacore.proxmox.pmxcfs import PmxcfsStore
 from hacore.proxmox.pmxcfs_worker import ProcessGroup
 from hacore.services.registry import SERVICE_TYPES
+from hacore.services.unit import SystemdDriver
 from hacore_lab.local.sqlite import SqliteBackend, SqliteStore
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -345,7 +345,10 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "quota_near": ("warn", fill_etcd),
     "quota_unchecked": ("warn", fill_etcd),
     "secret_missing": ("fail", lambda host: host.write(INSECURE_ETCD.format(accepted="", login=LOGIN))),
-    "service_local_data": ("warn", lambda host: host.patch.setattr(Service, "check_recovery", lambda _: "a disk")),
+    "service_local_data": (
+        "warn",
+        lambda host: host.patch.setattr(SystemdDriver, "check_recovery", lambda *_: "a disk"),
+    ),
     "service_not_startable": ("warn", lambda host: host.cluster.put("prerequisites/node2", {"unit:web": "no unit"})),
     "store_unavailable": (
         "fail",

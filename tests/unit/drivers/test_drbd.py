@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.services import ServiceError, StartRefusedError, check_definition, drbd, validate
+from hacore.services import ServiceError, StartRefusedError, drbd, validate
 from hacore.services.drbd import DrbdDriver
 from hacore_lab.testing import ServiceCalls
 
@@ -62,7 +62,7 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
     files.write_text(files.read_text().replace("on alpha", "on alpha.example.org"))
-    check_definition(SID, {})
+    DrbdDriver(files.parent, "alpha").check_recovery(SID, {})
     report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
     assert report
     assert (report.nodes, report.link, report.is_current) == (("alpha", "beta"), "down", False)
@@ -86,7 +86,7 @@ def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
 def test_unsafe_line_is_refused_with_its_fix(files: Path, old: str, new: str, fix: str) -> None:
     files.write_text(files.read_text().replace(old, f'{new}\n shared-secret "s3cret";' if ";" in new else new, 1))
     with pytest.raises(ServiceError) as at_add:
-        check_definition(SID, {})
+        DrbdDriver(files.parent, "alpha").check_recovery(SID, {})
     with pytest.raises(StartRefusedError) as at_start:
         DrbdDriver(files.parent, "alpha").start(SID, {})
     assert fix in str(at_add.value)

@@ -14,8 +14,18 @@ import pytest
 
 from hacore.admin.api.machine_checks import check_service_types
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
-from hacore.core.operations.service import find_survivor
-from hacore.core.protocol.requests import CollectOutcomes, FindCopies, FindServices, Job, KillServices, Outcome, Spawn
+from hacore.core.evidence.verdicts import Context
+from hacore.core.operations.service import Service, find_survivor, kill_service
+from hacore.core.protocol.requests import (
+    CollectOutcomes,
+    FindCopies,
+    FindServices,
+    Job,
+    KillServices,
+    Outcome,
+    Spawn,
+    Start,
+)
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import create, read_members
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config
@@ -25,7 +35,8 @@ from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.plugins import Plugins
-from hacore.services import DriverUnavailableError, describe_service, find_driver, validate
+from hacore.services import DriverUnavailableError, ServiceError, describe_service, find_driver, validate
+from hacore.services.local_host import LocalHost
 from hacore.services.registry import SERVICE_TYPES
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
@@ -36,18 +47,19 @@ __all__ = ["cluster"]
 
 HOWTO = Path(__file__).parents[3] / "docs/howto/service-type.md"
 DISK = """
+from hacore.services import Uses
 from hacore.services.proc import ProcessDriver
 class Plugin(ProcessDriver):
     usage, is_identified_by_config = ("disk:NAME   a disk",), True
     validate = staticmethod(lambda sid, config: None)
-    list_exclusive_uses = staticmethod(lambda sid, config: [config["device"]])
+    describe_uses = staticmethod(lambda sid, config: Uses([config["device"]]))
 """
 INCOMPLETE = """
-from hacore.services import ServiceDriver
+from hacore.core.operations.driver import Killable
 from hacore.services.proc import ProcessDriver
 others = {{name: value for name, value in vars(ProcessDriver).items() if name != "{}" and name[0] != "_"}}
 del others["observe_software"]
-Plugin = type("Plugin", (ServiceDriver,), others)
+Plugin = type("Plugin", (Killable,), others)
 """
 UNINSTALLED = """
 import sys
@@ -148,13 +160,13 @@ def test_plug_in_is_listed_in_the_help_and_can_be_a_member(install: Install, clu
     [
         (["import lost"], r"cannot load type 'disk' \(ModuleNotFoundError.*lost.*\); fix or reinstall p0"),
         (["raise SystemExit"], "cannot load type 'disk'"),
-        (["Plugin = int"], "not a subclass of ServiceType"),
-        ([f"{DISK}    list_replicas = list"], "defines list_replicas, so it must derive from Replicated"),
+        (["Plugin = int"], "not a subclass of ServiceDriver"),
+        ([f"{DISK}    read_replica = list"], "defines read_replica, so it must derive from Replicated"),
         ([DISK, DISK], "type 'disk' is defined by both p0 and p1; uninstall one"),
         *(
             ([INCOMPLETE.format(name)], f"does not define {name}'")
             for name in (
-                *("list_exclusive_uses", "can_continue_elsewhere", "check_containment", "check_starters"),
+                *("describe_uses", "can_continue_elsewhere", "check_containment", "check_starters"),
                 *("observe", "stop_timeout_s", "is_identified_by_config"),
             )
         ),
@@ -199,6 +211,18 @@ def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: 
     assert "unknown type 'disk'" in str(find_survivor(workers, job))
     assert not killer.kill(KillServices((job,), now_s() + 60))
     workers.trace.close()
+
+
+def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Install, tmp_path: Path) -> None:
+    install(f"{(HOWTO.parents[1] / 'examples/hacore-site/hacore_site.py').read_text()}\nPlugin = SiteDriver")
+    host, config = LocalHost(tmp_path, "node1"), {"root": str(tmp_path), "port": 0}
+    service = Service(host, "disk:a", config)
+    service.start()
+    kill_service(host, "disk:a", config)
+    assert service.observe(Context()).state == "stopped"
+    assert "cannot kill" in str(find_survivor(host, Job("1", "disk:a", "started", config)))
+    with pytest.raises(ServiceError, match="interrupted start"):
+        kill_service(host, "disk:a", config, Start("disk:a", config))
 
 
 def configure(cluster: FakeCluster, devices: dict[str, str], **others: object) -> dict[str, str]:

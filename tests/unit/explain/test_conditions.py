@@ -21,11 +21,11 @@ from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
-from hacore.core.operations.service import Service
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from hacore.core.protocol.requests import WHOLE, Document, Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore.proxmox.backend import CorosyncError
+from hacore.services.proc import ProcessDriver
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, make_report, resource
@@ -365,7 +365,7 @@ def relocate_from_lost_node(api: Cluster, cluster: FakeCluster, _: pytest.Monkey
 
 def add_service_with_local_data(api: Cluster, cluster: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
     (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
-    patch.setattr(Service, "check_recovery", lambda _: "its disk is local")
+    patch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
     return api.add("proc:new", "node1", command="exec sleep 5", check_timeout_s=0)
 
 

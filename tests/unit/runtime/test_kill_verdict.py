@@ -12,7 +12,7 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingWrites, Processes, Report, Unknown
-from hacore.core.operations.driver import Config, Containment, NotInstalledError, Part, ServiceError
+from hacore.core.operations.driver import Config, Containment, Killable, NotInstalledError, Part, ServiceError
 from hacore.core.operations.service import Service, is_kill_complete
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Migrate, Start
 from hacore.linux.clock import now_s
@@ -33,8 +33,11 @@ def resolve(answer: Any) -> Any:
     return answer() if callable(answer) else answer
 
 
+@Killable.register
 class FakeNode:
     """The workers, the machine and the only driver of a node. Answers are scripted by the name in a configuration."""
+
+    stop_timeout_s = 1.0
 
     def __init__(self, home: Path) -> None:
         self.home, self.node = home, "n1"
@@ -50,7 +53,7 @@ class FakeNode:
         self.findings: dict[str, Any] = {}
         self.remains: dict[str, Any] = {}
         self.machine: dict[str, Any] = {"storage": [], "writes": "", "commands": [], "orphans": True, "upgraded": ""}
-        self.is_delegating = False
+        self.can_continue_elsewhere = False
         self.threads: list[Any] = []
         self.log: list[str] = []
         self.problems: list[str] = []
@@ -92,9 +95,6 @@ class FakeNode:
     def kill(self, sid: str, config: Config) -> Any:
         self.log.append(f"kill {config['name']}")
         return self.observe(sid, config)
-
-    def can_continue_elsewhere(self, _: str, config: Config) -> bool:
-        return self.is_delegating and config["name"] != "disk"
 
 
 @pytest.fixture
@@ -263,12 +263,12 @@ def test_kill_does_not_count_while_anything_may_still_act(node: FakeNode, doubt:
     ("request_", "word"), [(Start(GROUP.sid, GROUP.config), "start"), (Migrate(GROUP.sid, NEW, "n2"), "migration")]
 )
 def test_interrupted_request_may_continue_elsewhere(node: FakeNode, request_: Start | Migrate, word: str) -> None:
-    node.is_delegating = True
+    node.can_continue_elsewhere = True
     assert node.kill_all(GROUP)
     node.unfinished[GROUP.sid] = request_
     assert not node.kill_all(GROUP)
     assert f"interrupted {word}" in node.problems[0]
-    node.is_delegating = False
+    node.can_continue_elsewhere = False
     assert node.kill_all() == (word == "start")
 
 

@@ -1,0 +1,50 @@
+"""Compare the settings of an ``ocf`` service with the meta-data of its agent, if this machine has that agent.
+
+Commands do that only for new settings that take effect at a start. Nodes never do, so an upgrade of an agent that drops
+a parameter prevents no start.
+"""
+
+from __future__ import annotations
+
+from xml.etree import ElementTree
+
+from hacore.core.operations.driver import Config, ServiceError
+from hacore.services.execution.helper_process import run
+from hacore.services.ocf import OcfSettings, agent_id, locate_agent, make_agent_environment
+
+META_DATA_TIMEOUT_S = 5.0
+PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
+"""The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
+
+
+def check_parameters(sid: str, config: Config) -> None:
+    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters.
+
+    ``sid`` is no group. Services of other types are accepted.
+    """
+    if not (sid.startswith("ocf:") and locate_agent(sid, config).exists()):
+        return
+    subject, meta_data = f"{sid}: {config['agent']}", _read_meta_data(sid, config)
+    roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
+    if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
+        raise ServiceError(
+            f"{subject} works only as a promotable clone, but hacore runs one instance and never promotes it; use an "
+            "agent for a single instance, on shared storage or after a member drbd:RESOURCE"
+        )
+    described, given = meta_data.iterfind("parameters/parameter"), OcfSettings.get(sid, config, "parameters")
+    known = {element.get("name", ""): element.get("required") == "1" for element in described}
+    for name in given:
+        if name not in known:
+            raise ServiceError(f"{subject} has no parameter {name!r} (known: {', '.join(sorted(known))})")
+    for name, is_required in known.items():
+        if is_required and name not in given:
+            raise ServiceError(f"{subject} requires the parameter {name!r}")
+
+
+def _read_meta_data(sid: str, config: Config) -> ElementTree.Element:
+    agent = locate_agent(sid, config)
+    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, agent, {}, ""))
+    try:
+        return ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
+    except ElementTree.ParseError as error:
+        raise ServiceError(f"{sid}: cannot parse the meta-data of {config['agent']}: {error}") from error
