@@ -26,8 +26,8 @@ from benchmarks.failover import export_build
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import ROOT, find_processes, hacore_command, kill_processes
-from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.member import one_member
+from tests.support.waiting import wait_for
 
 PROCESSES = {
     "trace_file.py": "three trace writers",

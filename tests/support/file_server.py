@@ -4,7 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.watchdog_machine import ROOT, wait_until
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT
 
 
 def mount_file_server(point: Path) -> subprocess.Popen[bytes]:

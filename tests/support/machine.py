@@ -1,79 +1,63 @@
-"""Machines for tests: systemd, a disk of its own over this one's files, a network, and a watchdog that resets it."""
+"""Machines for tests: systemd, a disk of their own over a root file system, a network, and a watchdog."""
 
 from __future__ import annotations
 
 import re
 import shlex
 import subprocess
+import sys
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
-from tests.support.systemd_machine import SYSTEMD, UNITS, SystemdMachine
-from tests.support.watchdog_machine import wait_until, watchdog_machine
+from tests.support.needs import needs, needs_fuse
+from tests.support.systemd_machine import ROOT, SystemdMachine, needs_systemd
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import watchdog_machine
 
 MAX_WAIT_S = 600.0
 
-DEBIAN_BOOT_SCRIPT = Path(__file__).with_name("boot_debian.sh").read_text()
+BOOT_SCRIPT = Path(__file__).with_name("boot_machine.sh").read_text()
 
-DEBIAN_UNITS = (
-    "systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket shutdown.target "
-    "umount.target final.target reboot.target systemd-reboot.service poweroff.target systemd-poweroff.service"
-)
-"""The units of Debian that the machine has."""
-
-BOOT_SCRIPT = f"""
-set -e
-mount -t overlay overlay -o lowerdir=/,upperdir=$disk/upper,workdir=$disk/work $disk/root
-cd $disk/root
-[ -e $disk/booted ] || rm -rf etc/systemd/system/*
-touch $disk/booted
-echo $name > etc/hostname
-mount -t proc proc proc
-mount -o bind,ro proc/sys proc/sys
-mount -t sysfs -o ro sysfs sys
-mount -t cgroup2 cgroup2 sys/fs/cgroup
-for directory in run tmp dev root; do mount -t tmpfs tmpfs $directory; done
-mkdir -p dev/shm run/none .{UNITS} srv/hacore
-for device in null zero full random urandom tty; do touch dev/$device; mount --bind /dev/$device dev/$device; done
-touch dev/watchdog0
-mount --bind $watchdog dev/watchdog0
-mount --bind $watchdog_sysfs sys/class/watchdog
-mount --bind $checkout srv/hacore
-eval "$prepare"
-for target in basic sysinit network network-online remote-fs nss-lookup multi-user
-do printf '[Unit]\\nDefaultDependencies=no\\n' > .{UNITS}/$target.target; done
-echo Wants=systemd-journald.service >> .{UNITS}/sysinit.target
-echo Wants=sysinit.target >> .{UNITS}/multi-user.target
-for unit in {DEBIAN_UNITS}; do cp lib/systemd/system/$unit .{UNITS}; done
-pivot_root . mnt
-umount -l mnt
-exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=test \\
-    SYSTEMD_UNIT_PATH=/etc/systemd/system:/opt/units:{UNITS} \\
-    SYSTEMD_GENERATOR_PATH=/run/none {SYSTEMD} --unit=multi-user.target --log-target=journal
-"""
+needs_machines = (needs_systemd, needs_fuse, needs("/sys/class/watchdog"))
 
 
 class Machine:
-    """A test machine. ``boot_script`` becomes its systemd, and gets ``variables``, the disk and the watchdog."""
+    """A test machine that boots ``root``, and keeps its own files in ``path``/NAME.
+
+    It has ``checkout`` in /srv/hacore. Its /srv/shared is ``shared``, by default ``path``/shared.
+    The script ``prepare`` runs before each boot, in the directory that becomes the root, and gets ``variables``.
+    """
 
     def __init__(
-        self, name: str, path: Path, command_prefix: Sequence[str], boot_script: str, **variables: Path | str
+        self,
+        name: str,
+        path: Path,
+        command_prefix: Sequence[str],
+        root: Path,
+        prepare: str,
+        *,
+        checkout: Path = ROOT,
+        shared: Path | None = None,
+        **variables: Path | str,
     ) -> None:
         self.name, self._command_prefix, self._cleanup = name, command_prefix, ExitStack()
-        disk = path / "disk"
+        self.shared = shared or path / "shared"
+        self.shared.mkdir(parents=True, exist_ok=True)
+        disk = path / name / "disk"
         disk.mkdir(parents=True)
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
         self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
         for part in ("upper", "work", "root"):
             (disk / part).mkdir()
-        self.watchdog = self._cleanup.enter_context(watchdog_machine(path / "hardware"))
-        variables |= {"name": name, "disk": disk}
+        self.watchdog = self._cleanup.enter_context(watchdog_machine(path / name / "hardware"))
+        variables |= {"name": name, "disk": disk, "root": root, "prepare": prepare}
+        variables |= {"checkout": checkout, "shared": self.shared}
         variables |= {"watchdog": self.watchdog.device, "watchdog_sysfs": self.watchdog.root / "sys/class/watchdog"}
         self._boot_script = (
-            "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + boot_script
+            "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + BOOT_SCRIPT
         )
         self._start("multi-user.target")
 
@@ -125,16 +109,30 @@ class Machine:
         assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout}{done.stderr}"
         return done.stdout
 
+    def write(self, path: str, text: str) -> None:
+        self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")
+
+    def write_unit(self, name: str, *lines: str) -> None:
+        """Write NAME.service; ``lines`` begin in the section [Service]."""
+        self.write(f"/etc/systemd/system/{name}.service", "\n".join(("[Service]", *lines)))
+
+    def has(self, test: str) -> bool:
+        """Whether the machine is on, and the shell command succeeds there."""
+        return self.is_on() and self.run(test).returncode == 0
+
     def close(self) -> None:
         self._systemd.close()
         self._cleanup.close()
 
 
-class DeployMachine(Machine):
-    """A machine with this one's programs. It has ``checkout`` in /srv/hacore.
+class HostMachine(Machine):
+    """A machine with this computer's programs, and the hacore that runs the test. It needs no Debian root."""
 
-    The script ``prepare`` runs before each boot, in the directory that becomes the machine's root.
-    """
-
-    def __init__(self, name: str, path: Path, command_prefix: Sequence[str], checkout: Path, prepare: str) -> None:
-        super().__init__(name, path, command_prefix, BOOT_SCRIPT, checkout=checkout, prepare=prepare)
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str], prepare: str = "") -> None:
+        python = [folder for folder in (ROOT, sys.prefix, sys.base_prefix) if not Path(folder).is_relative_to("/usr")]
+        install = [
+            *(f'mount --mkdir -o bind,ro "{folder}" ".{folder}"' for folder in python),
+            f'ln -sf "{sys.prefix}/bin/hacore" usr/local/bin/',
+            "cp srv/hacore/packaging/systemd/hacore.service opt/units",
+        ]
+        super().__init__(name, path, command_prefix, Path("/"), "\n".join([*install, prepare]))

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
 MAX_WAIT_S = 20.0
@@ -61,11 +62,3 @@ def watchdog_machine(root: Path, **settings: Any) -> Iterator[WatchdogMachine]:
                 driver.kill()
                 for path in (*places, mount):
                     subprocess.run(["umount", "--lazy", "--quiet", path], check=False, stderr=subprocess.DEVNULL)
-
-
-def wait_until(condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
-    """Wait until it holds."""
-    until_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < until_s, "timed out waiting for the condition"
-        time.sleep(0.02)

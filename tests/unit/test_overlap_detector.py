@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,7 @@ import pytest
 from hacore.linux.procfs import children
 from hacore_lab.local import overlap_detector
 from tests.support.needs import needs
+from tests.support.waiting import wait_until
 
 SID = "proc:demo"
 
@@ -55,13 +56,6 @@ def services(tmp_path: Path) -> Iterator[DemoServices]:
     for process in made.processes:
         process.kill()
         process.wait()
-
-
-def wait_until(condition: Callable[[], object], within_s: float = 5) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not come true in time"
-        time.sleep(0.005)
 
 
 def stop_process(process: subprocess.Popen[bytes], number: signal.Signals = signal.SIGTERM) -> int:

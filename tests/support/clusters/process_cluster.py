@@ -30,6 +30,7 @@ from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
 from hacore_lab.trace_check.reader import decode_lines
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[3]
 MAX_WAIT_S = 90.0
@@ -147,12 +148,7 @@ class Machines:
 
     def wait_for(self, what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> None:
         """Wait until the condition is true; fail with the cluster's timeline on timeout."""
-        until_s = time.monotonic() + within_s
-        while not condition():
-            assert time.monotonic() < until_s, (
-                f"timed out after {within_s:g} s waiting for {what}{self.format_timeline()}"
-            )
-            time.sleep(0.1)
+        wait_for(what, condition, within_s, interval_s=0.1, describe=self.format_timeline)
 
     def format_timeline(self) -> str:
         """Return the latest events as text."""

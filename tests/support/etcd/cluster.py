@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-import time
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
 from tests.support.etcd.network import Network
+from tests.support.waiting import wait_for
 
 
 class EtcdCluster:
@@ -74,15 +74,6 @@ def call_member(url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
     with urllib.request.urlopen(request, timeout=MAX_WAIT_S) as answer:
         status: dict[str, Any] = json.load(answer)
         return status
-
-
-def wait_for(what: str, condition: Callable[[], object], within_s: float = MAX_WAIT_S) -> float:
-    """Wait until the condition is true, and return how long that took."""
-    began_s = time.monotonic()
-    while not condition():
-        assert time.monotonic() < began_s + within_s, f"timed out after {within_s:g} s waiting for {what}"
-        time.sleep(0.02)
-    return time.monotonic() - began_s
 
 
 def read_snapshot(store: EtcdStore) -> Snapshot:

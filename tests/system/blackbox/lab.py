@@ -6,7 +6,6 @@ properties, so a test needs assertions only for what is special about its case. 
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -25,6 +24,7 @@ from tests.support.clusters.process_cluster import hacore_command
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Run, Service, World
 from tests.system.blackbox.machines import LabMachines
+from tests.system.blackbox.programs import read_runs
 
 NODES = ("node1", "node2", "node3")
 LIMIT_S = 120
@@ -35,15 +35,6 @@ TIMING = {
     **{"monitor_s": 2, "max_start_pause_s": 4, "failback_delay_s": 2, "reboot_s": 10 * LIMIT_S},
 }
 """A lock lives for 13 s. A service that waits for ``reboot_s`` exceeds the limit."""
-
-
-def is_locked(path: Path) -> bool:
-    with path.open() as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return True
-    return False
 
 
 def finish(process: subprocess.Popen[str], code: int | None = 0) -> str:
@@ -254,11 +245,7 @@ class Lab:
 
     def read_runs(self) -> list[Run]:
         """Return all runs so far, in the order of their starts."""
-        lines = (self.path / "runs").read_text().split("\n")[:-1]
-        return [
-            Run(program, node, is_locked(self.path / "locks" / run), was_alone=copy == "alone")
-            for run, program, node, copy in map(str.split, lines)
-        ]
+        return read_runs(self.path)
 
     def list_starts(self, program: str) -> list[str]:
         """Return the node of each start."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import shutil
 import subprocess
 import uuid
 from collections.abc import Iterator, Mapping
@@ -15,8 +14,7 @@ from hacore.linux.procfs import read_file
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs
-
-SCRIPTS = Path(__file__).parent
+from tests.system.blackbox.programs import SCRIPTS, install_programs
 
 needs_disks = needs("mkfs.ext4", "fsfreeze", "fallocate", "/dev/loop-control")
 
@@ -28,11 +26,7 @@ class LabMachines(NamespaceCluster):
         super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
         self._path, self._cgroup, self._mounts = path, f"hacore-test-{uuid.uuid4().hex}", ExitStack()
         self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
-        for name in ("flags", "locks", "ocf/resource.d/lab"):
-            (path / name).mkdir(parents=True)
-        (path / "runs").touch()
-        shutil.copy(SCRIPTS / "service.sh", path)
-        shutil.copy(SCRIPTS / "agent.sh", path / "ocf/resource.d/lab/agent")
+        install_programs(path)
         self._mount(self.directory / "etc", "-t", "tmpfs", "etcd")  # so that a busy disk causes no elections
         for node in self.nodes:
             self.home(node).mkdir(mode=0o700, parents=True)

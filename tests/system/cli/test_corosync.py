@@ -15,7 +15,7 @@ from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, read_timeouts
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
-from tests.support.watchdog_machine import wait_until
+from tests.support.waiting import wait_until
 from tests.unit.cli.test_create import run_hacore
 
 pytestmark = [needs("corosync", "ip"), needs_fuse]

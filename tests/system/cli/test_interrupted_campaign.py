@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.pacemaker.usage import read_cpu_s
 from hacore.linux.procfs import descendants
-from tests.system.drivers.proc_services import wait_until
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.parametrize("number", [SIGINT, SIGTERM])

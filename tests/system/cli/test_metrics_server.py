@@ -14,7 +14,7 @@ from hacore.admin.web.metrics_server import MAX_CONNECTIONS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.support.clusters.process_cluster import ROOT, hacore_command
 from tests.support.needs import needs
-from tests.support.watchdog_machine import wait_until
+from tests.support.waiting import wait_until
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

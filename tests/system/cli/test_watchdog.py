@@ -21,7 +21,8 @@ from hacore.node.config.machine import load_config
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_info import LOG_PATH
 from tests.support.needs import needs_fuse
-from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 from tests.unit.cli.fake_cluster import FakeCluster
 
 

@@ -30,4 +30,4 @@ def cluster(tmp_path: Path, package: Path, release: int) -> Iterator[DeployedClu
     with ExitStack() as cleanup:
         cluster = DeployedCluster(tmp_path, cleanup, package, release, 3)
         yield cluster
-        cluster.print_journals()
+        print(cluster.describe())

@@ -7,25 +7,26 @@ import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
 
 import pytest
 
 from hacore_lab.trace_check.checker import check
+from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import read_sections
-from tests.support.etcd.cluster import wait_for
-from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.machine import DEBIAN_BOOT_SCRIPT, Machine
-from tests.support.needs import needs, needs_fuse, require
-from tests.support.systemd_machine import ROOT, needs_systemd
+from tests.support.machine import Machine, needs_machines
+from tests.support.needs import needs, require
+from tests.support.systemd_machine import ROOT
 
 ROOTS = {release: BUILD_DIR.with_name(f"debian{release}") for release in (12, 13)}
 DEPLOY_MARKS = [
     require("the root file systems of Debian 12 and 13", is_met=all(root.exists() for root in ROOTS.values())),
-    *(needs("dh", "ssh-keygen", "/sys/class/watchdog"), needs_namespaces, needs_fuse, needs_systemd),
+    *(needs("dh", "ssh-keygen"), needs_namespaces, *needs_machines),
     *(pytest.mark.slow, pytest.mark.timeout(1800)),
 ]
 
@@ -37,8 +38,7 @@ MAX_WAIT_S = 120.0
 PREPARE = """
 printf "$subnet.%s %s\\n" 1 alpha 2 beta 3 gamma 4 delta > etc/hosts
 echo "127.0.0.1 localhost" >> etc/hosts
-mkdir -p root/.ssh srv/shared
-mount --bind "$shared" srv/shared
+mkdir -p root/.ssh
 cp "$shared/key" root/.ssh/id_ed25519
 cp "$shared/key.pub" root/.ssh/authorized_keys
 printf 'StrictHostKeyChecking no\\nUserKnownHostsFile /dev/null\\nLogLevel error\\n' > root/.ssh/config
@@ -97,32 +97,33 @@ def read_blocks(page: Path, title: str) -> list[str]:
     return dict(read_sections(page))[title]
 
 
-class DeployedCluster:
+class DeployedCluster(SystemdCluster[Machine]):
     """The machines of the guide. Each has the current directory /srv/hacore with the package, and /srv/shared."""
 
     roots: Mapping[int, Path] = ROOTS
     prepare = PREPARE
 
     def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
+        super().__init__(cleanup, NAMES)
         self.checkout, self.shared = path / "checkout", path / "shared"
-        self._path, self._cleanup, self._package, self._root = path, cleanup, package, self.roots[release]
+        self._path, self._package, self._root = path, package, self.roots[release]
         for directory in (self.checkout, self.shared):
             directory.mkdir()
         shutil.copy(package, self.checkout)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.shared / "key"], check=True)
-        self.net = cleanup.enter_context(closing(Network(len(NAMES))))
-        self.machines: dict[str, Machine] = {}
         for name in NAMES[:size]:
             self.add_empty_machine(name)
 
     def add_empty_machine(self, name: str) -> None:
-        path = Path(mkdtemp(prefix=name, dir=self._path))
-        prefix = self.net.command_prefix(NAMES.index(name))
-        places = {"root": self._root, "checkout": self.checkout, "shared": self.shared}
-        machine = Machine(
-            name, path, prefix, DEBIAN_BOOT_SCRIPT, prepare=self.prepare, subnet=self.net.subnet, **places
+        create = partial(
+            Machine,
+            root=self._root,
+            prepare=self.prepare,
+            checkout=self.checkout,
+            shared=self.shared,
+            subnet=self.net.subnet,
         )
-        self.machines[name] = self._cleanup.enter_context(closing(machine))
+        self.add_machine(name, Path(mkdtemp(dir=self._path)), create)
 
     def run(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
         """Run a script that has the addresses of the guide."""
@@ -203,9 +204,6 @@ class DeployedCluster:
         source = "deb [trusted=yes] file:/srv/shared/repository ./"
         return self.run_ok(name, f"echo '{source}' > /etc/apt/sources.list; apt-get update; apt-get -y upgrade")
 
-    def running_machines(self) -> dict[str, Machine]:
-        return {name: machine for name, machine in self.machines.items() if machine.is_on()}
-
     def running_versions(self) -> dict[str, str]:
         """Return the running versions, from the status that the nodes report to systemd."""
         ask = "systemctl show hacore --property StatusText"
@@ -219,37 +217,24 @@ class DeployedCluster:
 
     def settle(self) -> None:
         """Wait until the service runs, and there are no warnings."""
-        statuses = [""]
 
         def is_settled() -> bool:
-            statuses[0] = next(iter(self.running_machines().values())).run("hacore status").stdout
-            is_web_down = re.search(r"^service +proc:web (?!.*started, running)", statuses[0], re.MULTILINE)
-            return "warning" not in statuses[0] and "started, running" in statuses[0] and not is_web_down
+            status = next(iter(self.running_machines().values())).run("hacore status").stdout
+            is_web_down = re.search(r"^service +proc:web (?!.*started, running)", status, re.MULTILINE)
+            return "warning" not in status and "started, running" in status and not is_web_down
 
-        try:
-            wait_for("a healthy cluster", is_settled, MAX_WAIT_S)
-        except AssertionError as problem:
-            problem.add_note(statuses[0])
-            raise
+        self.wait_for("a healthy cluster", is_settled)
 
     def take_down(self, name: str, command: str) -> None:
         """Run a command that takes a machine down, and wait until it is down."""
         machine = self.machines[name]
         machine.run(command)
-        wait_for(f"{name} to go down", lambda: not machine.is_on(), MAX_WAIT_S)
+        self.wait_for(f"{name} to go down", lambda: not machine.is_on())
 
     def boot_and_settle(self, name: str) -> None:
         """Power a machine on, and wait until the cluster is healthy without further action."""
         self.machines[name].boot()
         self.settle()
-
-    def reset_machines(self) -> set[str]:
-        return {name for name, machine in self.machines.items() if machine.watchdog.expired_s()}
-
-    def print_journals(self) -> None:
-        """Print the last lines, which pytest shows after a failure."""
-        for machine in self.running_machines().values():
-            print(machine.run("journalctl -u 'hacore*' -n 25; journalctl -u etcd -n 3 | cut -c -400").stdout)
 
     def check_traces(self) -> None:
         """Check the traces of all daemons."""

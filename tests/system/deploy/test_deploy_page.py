@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from hacore import __version__
-from tests.support.etcd.cluster import wait_for
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, NAMES, PAGE, DeployedCluster, read_blocks, read_steps
 
 pytestmark = DEPLOY_MARKS

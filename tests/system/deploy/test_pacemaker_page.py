@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.doc_commands import accept_import_differences
-from tests.support.etcd.cluster import wait_for
 from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.systemd_machine import ROOT
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     HOWTO,
@@ -125,7 +125,7 @@ def cluster(tmp_path: Path, package: Path) -> Iterator[SwitchingCluster]:
     with ExitStack() as cleanup:
         cluster = SwitchingCluster(tmp_path, cleanup, package, 13, 3)
         yield cluster
-        cluster.print_journals()
+        print(cluster.describe())
 
 
 def test_move_to_hacore_and_back(cluster: SwitchingCluster) -> None:

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from tests.support.etcd.cluster import wait_for
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
 
 pytestmark = DEPLOY_MARKS

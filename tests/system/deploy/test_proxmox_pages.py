@@ -1,73 +1,60 @@
 """Runs all commands of docs/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
 
-import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from hacore.proxmox.backend import NETWORK_OUTAGE_S, THREE_NODE_TIMEOUTS
+from tests.support.clusters.systemd_cluster import SystemdCluster
 from tests.support.doc_commands import accept_import_differences, read_sections
-from tests.support.etcd.cluster import wait_for
-from tests.support.etcd.network import Network, needs_namespaces
-from tests.support.machine import DeployMachine
-from tests.support.needs import needs, needs_fuse
+from tests.support.etcd.network import needs_namespaces
+from tests.support.machine import HostMachine, needs_machines
+from tests.support.needs import needs
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
-from tests.support.systemd_machine import ROOT, needs_systemd
+from tests.support.systemd_machine import ROOT
+from tests.support.waiting import wait_for
 
 pytestmark = [
-    *(needs("corosync", "/sys/class/watchdog"), needs_namespaces, needs_fuse),
+    *(needs("corosync"), needs_namespaces, *needs_machines),
     *(pytest.mark.slow, pytest.mark.timeout(1800)),
-    needs_systemd,
 ]
 
 NODES = ("pve1", "pve2", "pve3")
 NODES_BY_HEADING = {"on each node": NODES, "on pve1 only": NODES[:1]}
 MAX_WAIT_S = 120.0
 
-INSTALL_SCRIPT = f"""
-ln -s "{sys.prefix}" /opt/hacore
-ln -s /opt/hacore/bin/hacore /usr/local/bin/
-systemctl link /srv/hacore/packaging/systemd/hacore.service
-"""
-"""Installs the hacore that runs this test. The tests of docs/deploy.md cover the real installations."""
 
-
-class ProxmoxCluster:
+class ProxmoxCluster(SystemdCluster[HostMachine]):
     """Three hosts on which Proxmox VE HA manages vm:100 on pve1 and ct:101 on pve2."""
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         self.pmxcfs = cleanup.enter_context(pmxcfs_cluster(path))
-        self.net = cleanup.enter_context(closing(Network(len(NODES))))
-        self.hosts: dict[str, DeployMachine] = {}
+        super().__init__(cleanup, NODES)
         corosync = format_corosync_config([self.net.address(number) for number in range(len(NODES))])
-        for number, name in enumerate(NODES):
-            prefix, prepare = self.net.command_prefix(number), self._format_mounts(name)
-            host = DeployMachine(name, path / name, prefix, ROOT, prepare)
-            self.hosts[name] = cleanup.enter_context(closing(host))
+        for name in NODES:
+            view = f'mount --mkdir --bind "{self.pmxcfs.mount / name}" srv/pve'
+            hide_watchdog = "mount -t tmpfs tmpfs sys/class/watchdog"
+            host = self.add_machine(name, path, partial(HostMachine, prepare=f"{view}\n{hide_watchdog}"))
             host.run_ok(f"echo '{corosync}' > /etc/corosync/corosync.conf\n. tests/system/deploy/proxmox_host.sh")
-            host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}\n{INSTALL_SCRIPT}")
+            host.run_ok(f"mkdir -p /etc/pve/nodes/{name}/{{qemu-server,lxc}}")
         count = "corosync-cpgtool | grep -cP '^\\t'"
-        wait_for("the group of pmxcfs", lambda: self.hosts["pve1"].run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S)
-        self.hosts["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
-        self.hosts["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
-        self.hosts["pve1"].run_ok("for guest in vm:100 ct:101; do ha-manager set $guest --state started; done")
-
-    def _format_mounts(self, name: str) -> str:
-        """Return a script that gives a host this Python and its view of pmxcfs, and hides its watchdog."""
-        python = [folder for folder in (ROOT, sys.prefix, sys.base_prefix) if not Path(folder).is_relative_to("/usr")]
-        lines = [f'mount --mkdir -o bind,ro "{folder}" ".{folder}"' for folder in python]
-        lines += [f'mount --mkdir --bind "{self.pmxcfs.mount / name}" srv/pve']
-        return "\n".join([*lines, "mount -t tmpfs tmpfs sys/class/watchdog"])
+        wait_for(
+            "the group of pmxcfs", lambda: self.machines["pve1"].run(count).stdout == f"{len(NODES)}\n", MAX_WAIT_S
+        )
+        self.machines["pve1"].run_ok("pvesh set /nodes/pve1/qemu/100/config --onboot 1; qm start 100")
+        self.machines["pve2"].run_ok("pvesh set /nodes/pve2/lxc/101/config --onboot 1; pct start 101")
+        self.machines["pve1"].run_ok("for guest in vm:100 ct:101; do ha-manager set $guest --state started; done")
 
     def follow(self, steps: Iterator[tuple[str, str]], last: str) -> None:
         """Run steps on the nodes that their headings name, up to the one whose heading contains ``last``."""
         for heading, script in steps:
             for name in NODES_BY_HEADING[heading.rpartition(", ")[2]]:
-                self.hosts[name].run_ok(accept_import_differences(script))
+                self.machines[name].run_ok(accept_import_differences(script))
             if last in heading:
                 return
         raise AssertionError(f"the page has no more section '{last}'")
@@ -76,13 +63,13 @@ class ProxmoxCluster:
         """Wait until hacore reports both guests as running, without warnings."""
 
         def is_settled() -> bool:
-            status = self.hosts["pve3"].run("sleep 2; hacore status").stdout
+            status = self.machines["pve3"].run("sleep 2; hacore status").stdout
             return status.count("started, running") == 2 and "warning" not in status
 
         wait_for("both guests", is_settled, MAX_WAIT_S)
 
     def guest_pids(self) -> list[list[str]]:
-        return [host.run("pgrep -f '/sleep infinity$'").stdout.split() for host in self.hosts.values()]
+        return [host.run("pgrep -f '/sleep infinity$'").stdout.split() for host in self.machines.values()]
 
 
 def read_steps(page: str) -> Iterator[tuple[str, str]]:
@@ -98,7 +85,7 @@ def cluster(tmp_path: Path) -> Iterator[ProxmoxCluster]:
 
 def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     set_up, move = read_steps("proxmox.md"), read_steps("howto/move-from-proxmox-ha.md")
-    pve1, pids = cluster.hosts["pve1"], cluster.guest_pids()
+    pve1, pids = cluster.machines["pve1"], cluster.guest_pids()
     assert list(map(len, pids)) == [1, 1, 0]
     cluster.follow(move, "Release the guests")
     cluster.follow(set_up, "configuration")
@@ -128,7 +115,7 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     cluster.follow(move, "Add the guests")
     assert cluster.guest_pids() == pids
     assert pve1.run_ok("ha-manager status").count("started") == 2
-    assert {(host.watchdog.state(), host.watchdog.expired_s()) for host in cluster.hosts.values()} == {
+    assert {(host.watchdog.state(), host.watchdog.expired_s()) for host in cluster.machines.values()} == {
         ("inactive", None)
     }
     assert [*set_up, *move] == []
@@ -146,7 +133,7 @@ def restart_switch(cluster: ProxmoxCluster) -> None:
         cluster.pmxcfs.control(heal=name)
     cluster.settle()
     for name in NODES[:2]:
-        journal = cluster.hosts[name].run_ok("journalctl -u hacore")
+        journal = cluster.machines[name].run_ok("journalctl -u hacore")
         assert "lost_agent_lock" in journal
         assert "services_killed" not in journal
         assert "kill_failed" not in journal

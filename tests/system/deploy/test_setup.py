@@ -9,8 +9,8 @@ import sys
 import pytest
 
 from hacore import __version__
-from tests.support.etcd.cluster import wait_for
 from tests.support.systemd_machine import ROOT
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
 
 pytestmark = DEPLOY_MARKS

@@ -12,9 +12,9 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
-from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     HOWTO,
@@ -130,7 +130,7 @@ def pair(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         site.add_services()
         yield site
         site.print_times()
-        site.cluster.print_journals()
+        print(site.cluster.describe())
 
 
 @pytest.mark.parametrize("round_number", range(ROUNDS))

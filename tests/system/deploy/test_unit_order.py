@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
-from tests.support.watchdog_machine import wait_until
+from tests.support.waiting import wait_until
 
 SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
 NEEDED_UNITS = ("pve-storage.target", *SERVICES)

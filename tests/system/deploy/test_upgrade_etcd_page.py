@@ -4,9 +4,9 @@ import json
 from functools import partial
 
 from tests.support.doc_commands import read_sections
-from tests.support.etcd.cluster import wait_for
 from tests.support.etcd.releases import PROGRAMS, SERIES
 from tests.support.needs import needs
+from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
 
 pytestmark = [*DEPLOY_MARKS, needs(*(PROGRAMS[series] for series in SERIES))]

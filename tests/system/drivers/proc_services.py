@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -17,13 +16,6 @@ from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 SID = "proc:web"
 TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes
 CONFIG = {"command": ["sleep", TOKEN]}
-
-
-def wait_until(condition: Callable[[], object], within_s: float = 5) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not come true in time"
-        time.sleep(0.005)
 
 
 def python_service(source: str) -> dict[str, Any]:

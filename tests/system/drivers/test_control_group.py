@@ -15,6 +15,7 @@ from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
+from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
     DAEMON,
     SID,
@@ -25,7 +26,6 @@ from tests.system.drivers.proc_services import (
     python_service,
     read_log,
     service_pids,
-    wait_until,
 )
 
 pytestmark = needs_control_groups

@@ -15,7 +15,7 @@ from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import wait_for
+from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.timed
 

@@ -6,8 +6,7 @@ import os
 import re
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +19,7 @@ from hacore.node.fence_agents import REFUSED_AGENTS, PowerError, power_off, quer
 from tests.support.bmc import PASSWORD, PowerSwitch, needs_ipmi, serve_bmcs
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
+from tests.support.waiting import wait_for
 
 AGENT_SCRIPT = """
 # Its parameters say what it does: $off and $status are commands.
@@ -65,13 +65,6 @@ def logged_calls(log: Path) -> list[str]:
 def is_running(pid: int) -> bool:
     process = read_process(pid)
     return process is not None and is_alive(process)
-
-
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    until_s = now_s() + MAX_WAIT_S
-    while not condition():
-        assert now_s() < until_s, f"timed out waiting for {what}"
-        time.sleep(0.01)
 
 
 def power_off_error(levels: list[list[dict[str, Any]]], within_s: float = MAX_WAIT_S) -> str:

@@ -19,7 +19,7 @@ from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER
-from tests.system.drivers.proc_services import wait_until
+from tests.support.waiting import wait_until
 
 AGENTS = Path(ocf.DEFAULT_OCF_ROOT, "resource.d", "heartbeat")
 SID = "ocf:it"

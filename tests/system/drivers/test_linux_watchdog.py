@@ -22,7 +22,8 @@ from hacore.node.watchdogs.watchdog_device import GETPRETIMEOUT, GETTIMELEFT, Li
 from hacore.node.watchdogs.watchdog_info import find_device, find_watchdogs
 from tests.support.machine_files import sysfs_files, write_machine_files
 from tests.support.needs import needs_fuse
-from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
 
 class MachineFactory(Protocol):

@@ -18,6 +18,7 @@ from hacore.services.proc import ProcessDriver
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
+from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,
@@ -29,7 +30,6 @@ from tests.system.drivers.proc_services import (
     python_service,
     read_log,
     service_pids,
-    wait_until,
 )
 from tests.system.drivers.zombies import find_zombies
 

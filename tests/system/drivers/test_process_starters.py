@@ -11,6 +11,7 @@ import pytest
 from hacore.linux import process_search
 from hacore.services import ServiceError, proc
 from hacore_lab.testing import ServiceCalls
+from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
     CONFIG,
     DAEMON,
@@ -23,7 +24,6 @@ from tests.system.drivers.proc_services import (
     run_in_child,
     service_pids,
     wait_for_exit,
-    wait_until,
 )
 
 

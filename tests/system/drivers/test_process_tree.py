@@ -14,6 +14,7 @@ import pytest
 from hacore.linux import procfs
 from hacore.linux.procfs import Process, TreeKill, descendants, read_process
 from hacore_lab.local.process_kills import kill_descendants, kill_marked
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 MARK = "HACORE_TEST_TREE"
@@ -95,13 +96,6 @@ def find_marked(value: Path) -> list[int]:
             if f"{MARK}={value}".encode() in (entry / "environ").read_bytes().split(b"\0"):
                 found.append(int(entry.name))
     return found
-
-
-def wait_until(condition: Callable[[], bool], within_s: float = 10.0) -> None:
-    until = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < until, "timed out waiting for the condition"
-        time.sleep(0.005)
 
 
 def kill_tree(pid: int, timeout_s: float = 5.0) -> None:

@@ -17,16 +17,8 @@ from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
-from tests.system.drivers.proc_services import (
-    CONFIG,
-    SID,
-    TOKEN,
-    find_pids,
-    python_service,
-    read_log,
-    service_pids,
-    wait_until,
-)
+from tests.support.waiting import wait_until
+from tests.system.drivers.proc_services import CONFIG, SID, TOKEN, find_pids, python_service, read_log, service_pids
 
 __all__ = ["open_path"]
 

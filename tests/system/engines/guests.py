@@ -78,11 +78,11 @@ def follow_guide(path: Path) -> Iterator[tuple[EngineCluster, Client]]:
         cluster = EngineCluster(path, cleanup)
         cluster.a.run_ok("ssh-keygen -q -t ed25519 -N '' -f /srv/shared/key")
         hosts = rf"127.0.0.1 localhost\n{cluster.net.address(0)} a\n{cluster.net.address(1)} b\n"
-        for machine in cluster.machines:
+        for machine in cluster.both:
             _add_at_boot(machine, "hosts", f"f+ /etc/hosts - - - - {hosts}")
             machine.write("/root/.ssh/config", "IdentityFile /srv/shared/key\nStrictHostKeyChecking accept-new")
             machine.run_ok("cp /srv/shared/key.pub /root/.ssh/authorized_keys; systemctl enable --now ssh")
-        client = Client(cluster, Disk(cluster.machines, cleanup))
+        client = Client(cluster, Disk(cluster.both, cleanup))
         with client.run():
             follow(cluster, "guest.md", LAB_NAMES)
             yield cluster, client
@@ -147,13 +147,13 @@ class Client:
 
         def find_only_node() -> EngineMachine | None:
             machine = cluster.find_node(SID)
-            return machine if [it for it in cluster.machines if it.has_process(QEMU)] == [machine] else None
+            return machine if [it for it in cluster.both if it.has_process(QEMU)] == [machine] else None
 
         machine = cluster.wait_for("the guest on one of two nodes", find_only_node)
         return machine, cluster.b if machine is cluster.a else cluster.a, self.wait_for_answer(machine).boot
 
     def _write(self, number: int) -> None:
-        node, address = self._cluster.machines[number].name, (self._cluster.net.address(number), PORT)
+        node, address = self._cluster.both[number].name, (self._cluster.net.address(number), PORT)
         while not self._stopped.wait(WRITE_INTERVAL_S):
             with suppress(OSError), socket.create_connection(address, timeout=3) as connection:
                 received = b""

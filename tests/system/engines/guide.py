@@ -31,7 +31,7 @@ def follow(cluster: EngineCluster, page: str, names: Mapping[str, str] | None = 
 
     alpha and beta are the machines a and b, and 10.0.0.0/24 is their network.
     """
-    places = {"on each machine": cluster.machines, "on alpha only": [cluster.a], "on beta only": [cluster.b]}
+    places = {"on each machine": cluster.both, "on alpha only": [cluster.a], "on beta only": [cluster.b]}
     output = ""
     for heading, blocks in read_sections(ROOT / "docs/howto" / page):
         if heading[0].isdigit():
@@ -46,9 +46,9 @@ def follow(cluster: EngineCluster, page: str, names: Mapping[str, str] | None = 
 @contextmanager
 def isolate(cluster: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
     """Unplug the machine's cable. It keeps the shared directory, and boots again if it has been reset."""
-    number = cluster.machines.index(machine)
+    number = cluster.both.index(machine)
     cluster.net.unplug(number)
-    yield cluster.machines[1 - number]
+    yield cluster.both[1 - number]
     if not machine.is_on():
         machine.boot()
     cluster.net.heal()
@@ -134,7 +134,7 @@ class Workload:
                 self.confirmed.append(number)
 
     def _observe(self) -> None:
-        a, b = self.cluster.machines
+        a, b = self.cluster.both
         while not self._stopped.wait(SAMPLE_INTERVAL_S):
             # The third sample excludes a move between the first two.
             if doubled := {name for name, has in self.parts.items() if has(a) and has(b) and has(a)}:

@@ -6,43 +6,33 @@ checkout that HACORE_TEST_BUILD names, which shows whether a test fails without 
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import subprocess
-import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import pytest
 
 from hacore.core.operations.driver import Details
-from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.member import EtcdMember, needs_etcd, wait_for_answer
-from tests.support.etcd.network import Network, needs_namespaces
+from tests.support.clusters.systemd_cluster import TwoNodeCluster
+from tests.support.etcd.member import needs_etcd
+from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.machine import DEBIAN_BOOT_SCRIPT, Machine
-from tests.support.needs import needs, needs_fuse, require
+from tests.support.machine import Machine, needs_machines
+from tests.support.needs import require
 from tests.support.plugins import write_metadata
-from tests.support.systemd_machine import ROOT, needs_systemd
-
-T = TypeVar("T")
-M = TypeVar("M", bound="LabMachine")
+from tests.support.systemd_machine import ROOT
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
 BUILD = Path(os.environ.get("HACORE_TEST_BUILD", ROOT))
-MAX_WAIT_S = 150.0
-WATCHDOG_S = 16
-"""A quarter of it is the time for kills, which must suffice for the engines on a busy machine."""
 
 LAB_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(900)),
-    *(needs_etcd, needs_namespaces, needs_fuse, needs("/sys/class/watchdog")),
+    *(needs_etcd, needs_namespaces, *needs_machines),
     require("the root file system with the engines", is_met=ENGINE_ROOT.exists()),
-    needs_systemd,
 ]
 
 IMAGE = "localhost/work:latest"
@@ -64,7 +54,6 @@ chmod +x usr/local/bin/hacore
 mkdir -p opt/hacore/bin && ln -sf /usr/local/bin/hacore opt/hacore/bin/ # for the unit of an older $checkout
 cp -ru srv/hacore/hacore* "$metadata"/*.dist-info usr/lib/python3/dist-packages/
 cp srv/hacore/packaging/systemd/hacore.service usr/lib/systemd/system/
-mkdir -p srv/shared && mount --bind "$shared" srv/shared
 echo 'export HACORE_DIR=/etc/hacore' > etc/profile.d/hacore.sh
 """
 
@@ -77,33 +66,19 @@ for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link 
 
 
 class LabMachine(Machine):
-    """A machine with the Debian in ``root``, and the command ``hacore``. All below ``path`` share /srv/shared."""
+    """A machine with the Debian in ``root``, and the command ``hacore``."""
 
     def __init__(
         self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str, *, build: Path = BUILD
     ) -> None:
         write_metadata(path, "hacore", (build / "pyproject.toml").read_text())
-        self.shared = path / "shared"
-        self.shared.mkdir(parents=True, exist_ok=True)
-        variables = {"root": root, "checkout": build, "metadata": path, "shared": self.shared}
         prepare = _INSTALL_HACORE + prepare
-        super().__init__(name, path / name, command_prefix, DEBIAN_BOOT_SCRIPT, prepare=prepare, **variables)
+        super().__init__(name, path, command_prefix, root, prepare, checkout=build, metadata=path)
 
     def boot(self, target: str = "multi-user.target") -> None:
         if self._command_prefix:
             subprocess.run([*self._command_prefix, "sh", "-ec", _RESET_NETWORK], check=True)
         super().boot(target)
-
-    def write(self, path: str, text: str) -> None:
-        self.run_ok(f"mkdir -p {Path(path).parent}; cat > {path} <<'END_OF_FILE'\n{text}\nEND_OF_FILE")
-
-    def write_unit(self, name: str, *lines: str) -> None:
-        """Write NAME.service; ``lines`` begin in the section [Service]."""
-        self.write(f"/etc/systemd/system/{name}.service", "\n".join(("[Service]", *lines)))
-
-    def has(self, test: str) -> bool:
-        """Whether the machine is on, and the shell command succeeds there."""
-        return self.is_on() and self.run(test).returncode == 0
 
 
 class EngineMachine(LabMachine):
@@ -158,65 +133,7 @@ except ServiceError as problem:
 END_OF_FILE""").strip()
 
 
-class LabCluster(Generic[M]):
-    """The nodes ``a`` and ``b``, with an etcd outside of them."""
-
-    def __init__(self, path: Path, cleanup: ExitStack, create_machine: Callable[[str, Path, Sequence[str]], M]) -> None:
-        self.net = cleanup.enter_context(closing(Network(2)))
-        etcd = EtcdMember(path, "etcd", f"http://{self.net.outside}:2379", f"http://{self.net.outside}:2380")
-        etcd.start()
-        cleanup.callback(etcd.kill)
-        self.a, self.b = self.machines = [
-            cleanup.enter_context(closing(create_machine(name, path, self.net.command_prefix(number))))
-            for number, name in enumerate("ab")
-        ]
-        with closing(EtcdStore((etcd.url,), MAX_WAIT_S)) as store:
-            wait_for_answer(store)
-        risks = 'accepted_risks = ["plain-http", "no-authentication"]'
-        for machine in self.machines:
-            machine.run_ok(f"hacore init --endpoint {etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
-        timing = f"--preset fast --set watchdog_s={WATCHDOG_S} --set call_timeout_s=1"
-        self.b.run_ok(f"hacore create --node a --node b {timing}")
-        for machine in self.machines:
-            machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
-        self.wait_for(
-            "both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2")
-        )
-
-    def add(self, sid: str, options: str = "") -> None:
-        """Add a service on ``a``."""
-        self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
-
-    def find_node(self, sid: str) -> M | None:
-        """Return the machine on which the service is running, if both nodes are online."""
-        status = json.loads(self.b.run_ok("hacore status --json || true"))
-        if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
-            return None
-        is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
-        service = status["services"][sid]
-        is_running = service["state"] == "started" and service["running"]
-        return {"a": self.a, "b": self.b}[service["node"]] if is_online and is_running else None
-
-    def read_state(self, sid: str) -> list[str]:
-        """Return the words of the service's state in ``hacore status``, such as started and running."""
-        row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
-        return row[1].split(", ") if row else []
-
-    def wait_for(self, what: str, condition: Callable[[], T | None]) -> T:
-        """Return the first true value of ``condition``."""
-        until_s = time.monotonic() + MAX_WAIT_S
-        while not (value := condition()):
-            assert time.monotonic() < until_s, f"timed out waiting for {what}\n{self.describe()}"
-            time.sleep(1)
-        return value
-
-    def describe(self) -> str:
-        """Return the status and the latest logs, for the message of a failed test."""
-        script = "hacore status || true; journalctl -u hacore -n 30 -o cat"
-        return "\n".join(machine.run(script).stdout for machine in self.machines if machine.is_on())
-
-
-class EngineCluster(LabCluster[EngineMachine]):
+class EngineCluster(TwoNodeCluster[EngineMachine]):
     """A cluster of machines with the engines."""
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:

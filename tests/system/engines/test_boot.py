@@ -18,21 +18,21 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
     cluster: EngineCluster, sid: str, options: str, advice: str
 ) -> None:
     """The starter appears after `hacore add`, so the nodes themselves must refuse it."""
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app")
         machine.define_guest("app")
     cluster.add(sid, f"{options} --state stopped")
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app", "unless-stopped")
         machine.run_ok("virsh autostart app")
     cluster.a.run(f"hacore start {sid}")
     cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
-    assert not any(machine.is_running("app") for machine in cluster.machines), "it would run twice after a power loss"
+    assert not any(machine.is_running("app") for machine in cluster.both), "it would run twice after a power loss"
     assert advice in cluster.b.run_ok("hacore doctor | grep '^fail *service'")
 
 
 def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.define_guest("app")
     cluster.add("ocf:app", GUEST)
     cluster.wait_for("the start", lambda: "running" in cluster.read_state("ocf:app"))
@@ -47,17 +47,17 @@ def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: Engi
 
 def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster: EngineCluster) -> None:
     """It ignores the request to shut down, and its timeout is longer than the test waits."""
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.define_guest("app")
     cluster.a.run_ok("virsh undefine --keep-nvram app")
     cluster.add("libvirt:app", "--set file=/srv/app.xml --stop-timeout 3600")
     cluster.b.run_ok("virsh start app")
     cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
-    assert [machine.is_running("app") for machine in cluster.machines] == [True, False]
+    assert [machine.is_running("app") for machine in cluster.both] == [True, False]
 
 
 def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app")
         machine.define_guest("vm")
         machine.write_unit("vm", "Type=oneshot\nRemainAfterExit=yes\nExecStart=virsh start vm")

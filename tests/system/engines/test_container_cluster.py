@@ -5,7 +5,8 @@ import subprocess
 
 import pytest
 
-from tests.system.engines.lab import IMAGE, LAB_MARKS, MAX_WAIT_S, EngineCluster
+from tests.support.clusters.systemd_cluster import MAX_WAIT_S
+from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineCluster
 
 pytestmark = LAB_MARKS
 
@@ -56,12 +57,12 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
 
 
 def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app", restart="always")
     cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
     cluster.b.run_ok("cd /srv/app; docker compose up -d")
     cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
-    assert [machine.is_running("app") for machine in cluster.machines] == [True, False]
+    assert [machine.is_running("app") for machine in cluster.both] == [True, False]
 
 
 def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
@@ -80,7 +81,7 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
 def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluster) -> None:
     """The container sends nothing by itself."""
     address, mac = f"{cluster.net.subnet}.60", "02:42:00:00:00:60"
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.run_ok(f"docker network create -d macvlan -o parent=eth0 --subnet {cluster.net.subnet}.0/24 lan")
     options = f"--network lan --ip {address} --mac-address {mac}"
     cluster.add("container:app", f"--set image={IMAGE} --set command='work app' --set options='{options}'")

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from hacore.services.execution import wait_until
+from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, follow_guide
 from tests.system.engines.guide import ROUNDS, SAMPLE_INTERVAL_S, cut_power, isolate, stop_units
-from tests.system.engines.lab import MAX_WAIT_S
 
 pytestmark = GUEST_MARKS
 

@@ -21,33 +21,33 @@ def check_failover(cluster: EngineCluster, is_on: Callable[[EngineMachine], bool
 
 
 def test_guest_that_ignores_its_shutdown_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.define_guest("app")
         machine.write_unit("app", ONESHOT, "ExecStart=virsh start app", "ExecStop=virsh shutdown app")
     check_failover(cluster, lambda machine: machine.is_running("app"))
 
 
 def test_container_whose_stop_command_fails_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app")
     check_failover(cluster, lambda machine: machine.is_running("app"), "rm /srv/app/docker-compose.yml")
 
 
 def test_busy_mount_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_unit("app", ONESHOT, "ExecStart=mount --mkdir --bind /home /data", "ExecStop=umount /data")
     keep_busy = "systemd-run --service-type=exec --working-directory=/data sleep infinity"
     check_failover(cluster, lambda machine: machine.has("findmnt /data"), keep_busy)
 
 
 def test_mount_that_a_unit_pulls_in_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write("/etc/systemd/system/data.mount", "[Mount]\nWhat=/home\nWhere=/data\nOptions=bind")
         machine.write_unit("app", "ExecStart=sleep infinity", "[Unit]", "RequiresMountsFor=/data")
     check_failover(cluster, lambda machine: machine.has("findmnt /data"))
 
 
 def test_address_without_a_stop_command_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_unit("app", ONESHOT, "ExecStart=ip address add 192.0.2.8/32 dev eth0")
     check_failover(cluster, lambda machine: machine.has("ip address | grep -F 192.0.2.8"))

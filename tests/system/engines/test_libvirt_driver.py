@@ -8,8 +8,9 @@ import pytest
 from hacore.services import ServiceError
 from hacore.services.execution import wait_until
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import FILE, GUEST_MARKS, PORT, QEMU, Disk, write_guest
-from tests.system.engines.lab import MAX_WAIT_S, EngineMachine, read_details
+from tests.system.engines.lab import EngineMachine, read_details
 
 pytestmark = GUEST_MARKS
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 import pytest
 
+from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import GUEST_MARKS, QEMU, SID, Client, follow_guide
 from tests.system.engines.guide import cut_power, isolate
-from tests.system.engines.lab import MAX_WAIT_S, EngineCluster, EngineMachine
+from tests.system.engines.lab import EngineCluster, EngineMachine
 
 pytestmark = GUEST_MARKS
 
@@ -104,7 +105,7 @@ def test_target_whose_last_answer_is_lost_never_runs(move: Move) -> None:
     move.begin()
     move.hold_last_step()
     move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
-    source = move.cluster.machines.index(move.source)
+    source = move.cluster.both.index(move.source)
     move.cluster.net.drop(source, [1 - source])
     move.target.run_ok("pkill -CONT -x libvirtd")
     move.client.wait_for_answer(move.source)

@@ -21,14 +21,14 @@ def check_move(cluster: EngineCluster, sid: str) -> None:
     failure = "journalctl -u hacore | grep 'node=a from=relocate'"
     cluster.wait_for(
         "the end of the move",
-        lambda: cluster.b.is_running("app") or any(machine.has(failure) for machine in cluster.machines),
+        lambda: cluster.b.is_running("app") or any(machine.has(failure) for machine in cluster.both),
     )
-    assert not all(machine.is_running("app") for machine in cluster.machines), f"it runs twice\n{cluster.describe()}"
+    assert not all(machine.is_running("app") for machine in cluster.both), f"it runs twice\n{cluster.describe()}"
 
 
 @pytest.mark.parametrize("agent", AGENT_OPTIONS)
 def test_container_of_a_stopped_engine_does_not_run_twice(cluster: EngineCluster, agent: str) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app")
     start(cluster, "ocf:app", f"--set agent=heartbeat:{agent} {AGENT_OPTIONS[agent]}")
     cluster.a.run_ok("systemctl stop docker.socket docker")
@@ -47,7 +47,7 @@ def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: Eng
 
 
 def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCluster) -> None:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_project("app")
     start(cluster, "unit:app", "--stop-timeout 3")
     cluster.a.run_ok("rm /srv/app/docker-compose.yml")
@@ -76,7 +76,7 @@ def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster
     cluster.wait_for("the stop", lambda: "stopped" in cluster.read_state("proc:app"))
     assert not cluster.a.is_running("app")
     cluster.a.run("hacore start proc:app")
-    cluster.wait_for("the second start", lambda: any(machine.is_running("app") for machine in cluster.machines))
+    cluster.wait_for("the second start", lambda: any(machine.is_running("app") for machine in cluster.both))
     assert cluster.a.is_running("app"), cluster.describe()
 
 

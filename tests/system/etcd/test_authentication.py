@@ -21,9 +21,10 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_connection import TlsFiles
-from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
+from tests.support.etcd.cluster import call_member, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
+from tests.support.waiting import wait_for
 
 pytestmark = [
     needs_etcd,

@@ -9,10 +9,11 @@ import pytest
 from hacore.admin.api.doctor import check_store
 from hacore.admin.machine import etcd_health
 from hacore.node.config.machine import open_store
-from tests.support.etcd.cluster import EtcdCluster, wait_for
+from tests.support.etcd.cluster import EtcdCluster
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
+from tests.support.waiting import wait_for
 from tests.system.etcd.test_redundancy import list_warnings, run
 
 pytestmark = needs_etcd

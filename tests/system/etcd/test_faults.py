@@ -9,9 +9,10 @@ import pytest
 
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
+from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
+from tests.support.waiting import wait_for
 
 pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed]
 
@@ -153,7 +154,7 @@ def test_changes_are_reported_by_another_member_when_one_is_silent(
     since = read_snapshot(watcher).revision
     assert not watcher.has_changed(since, ("a",))
     wait_for("a commit", make_write(writer, "one"))
-    assert wait_for("the change to be reported", lambda: watcher.has_changed(since, ("a",))) < 1.0
+    wait_for("the change to be reported", lambda: watcher.has_changed(since, ("a",)), within_s=1.0)
     since = read_snapshot(watcher).revision
     assert not watcher.has_changed(since, ("a",))
     cluster.members[0].pause()

@@ -5,8 +5,9 @@ from pathlib import Path
 
 from hacore.core.protocol.requests import Committed, Unavailable
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import call_member, wait_for
+from tests.support.etcd.cluster import call_member
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, one_member, wait_for_answer
+from tests.support.waiting import wait_for
 
 pytestmark = needs_etcd
 

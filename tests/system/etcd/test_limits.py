@@ -16,8 +16,9 @@ from hacore.node.config.directory import create
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import call_member, read_snapshot, wait_for
+from tests.support.etcd.cluster import call_member, read_snapshot
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+from tests.support.waiting import wait_for
 
 pytestmark = needs_etcd
 

@@ -14,9 +14,10 @@ from hacore.admin.cli import main
 from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME, open_store
 from hacore.node.runtime.lease_messages import listener_key
-from tests.support.etcd.cluster import EtcdCluster, wait_for
+from tests.support.etcd.cluster import EtcdCluster
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.etcd.network import needs_namespaces
+from tests.support.waiting import wait_for
 
 pytestmark = needs_etcd
 

@@ -15,9 +15,10 @@ from urllib.parse import urlsplit
 
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Committed, Conflict, Unavailable
-from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot, wait_for
+from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
+from tests.support.waiting import wait_for
 
 pytestmark = [needs_etcd, needs_namespaces]
 

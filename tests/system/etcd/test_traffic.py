@@ -13,8 +13,9 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.protocol.requests import HISTORY, Committed, Conflict, Unavailable
 from hacore.node.stores import etcd
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import call_member, wait_for
+from tests.support.etcd.cluster import call_member
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, one_member, wait_for_answer
+from tests.support.waiting import wait_for
 
 pytestmark = needs_etcd
 

@@ -16,14 +16,14 @@ from hacore.linux.control_group import ControlGroup
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
-from tests.support.needs import needs, needs_fuse, require
-from tests.support.systemd_machine import needs_systemd
+from tests.support.machine import needs_machines
+from tests.support.needs import require
 from tests.system.engines.lab import LabMachine
 
 SERVER_ROOT = BUILD_DIR.with_name("servers")
 SERVER_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(1200)),
-    *(needs_etcd, needs_namespaces, needs_fuse, needs_systemd, needs("/sys/class/watchdog")),
+    *(needs_etcd, needs_namespaces, *needs_machines),
     require("the root file system with the servers", is_met=SERVER_ROOT.exists()),
     require("Python 3.11, whose libraries Debian 12 can load", is_met=sys.version_info[:2] == (3, 11)),
 ]

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from tests.system.engines.lab import MAX_WAIT_S, LabCluster
+from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster
 from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
 
 pytestmark = SERVER_MARKS
 
-Cluster = LabCluster[ServerMachine]
+Cluster = TwoNodeCluster[ServerMachine]
 Programs = Mapping[str, tuple[str, ...]]
 """By service: the name of its daemon, and those of the daemon's children."""
 
@@ -56,7 +56,7 @@ wait
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     with ExitStack() as cleanup:
-        yield LabCluster(tmp_path, cleanup, ServerMachine)
+        yield TwoNodeCluster(tmp_path, cleanup, ServerMachine)
 
 
 def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
@@ -65,7 +65,7 @@ def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
     refusal = cluster.b.run(add.format(sid)).stderr
     advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
     assert advice, refusal
-    for machine in cluster.machines:
+    for machine in cluster.both:
         if machine.name in re.split(", | and ", advice[1]):
             machine.run_ok(advice[2])
     if renamed := re.search(r"so use (unit:[\w@-]+)", refusal):
@@ -98,9 +98,9 @@ def move_slowly(cluster: Cluster, programs: Programs) -> None:
 
 @pytest.mark.parametrize("servers", [SERVERS, INSTANCES], ids=["servers", "instances"])
 def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Programs) -> None:
-    a, b = cluster.machines
+    a, b = cluster.both
     programs = {add_as_advised(cluster, sid): names for sid, names in servers.items()}
-    with forbid_double_runs(cluster.machines, programs):
+    with forbid_double_runs(cluster.both, programs):
         wait_until_running(cluster, programs, b, exits=0)
 
         for daemon, *_ in programs.values():
@@ -119,7 +119,7 @@ def test_crash_is_noticed_and_no_server_runs_twice(cluster: Cluster, servers: Pr
 
 
 def test_units_around_a_service(cluster: Cluster) -> None:
-    a, b = cluster.machines
+    a, b = cluster.both
     add_as_advised(cluster, "unit:postgresql")
     wait_until_running(cluster, {"unit:postgresql": ("postgres",)}, b, exits=0)
 
@@ -132,7 +132,7 @@ def test_units_around_a_service(cluster: Cluster) -> None:
 
     add_as_advised(cluster, "unit:nfs-server", "--state stopped")  # the kernel's server cannot run in a namespace
 
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
     assert "not monitored" in b.run_ok("hacore add unit:rules --node b 2>&1")
     cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
@@ -149,9 +149,9 @@ def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> No
 
 
 def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
-    a, b = cluster.machines
+    a, b = cluster.both
     slow_job = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-job 1000\nTimeoutStopSec=10"
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.write(
             "/etc/systemd/system/dpkg-db-backup.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms"
         )
@@ -159,7 +159,7 @@ def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
         machine.run_ok("cp /bin/sleep /usr/local/bin/slow-job; systemctl daemon-reload")
     sid = add_as_advised(cluster, "unit:dpkg-db-backup.timer", "--stop-timeout 5")
     programs = {sid: ("slow-job",)}
-    with forbid_double_runs(cluster.machines, programs):
+    with forbid_double_runs(cluster.both, programs):
         wait_until_running(cluster, programs, b, exits=0)
         b.run_ok(f"hacore relocate {sid} a")
         wait_until_running(cluster, programs, a, exits=0)

@@ -29,7 +29,7 @@ GROUP = "--members proc:first,unit:mariadb --set 'first.command=echo >> /run/sta
 
 
 def add_mariadb(cluster: Cluster, sid: str, options: str = "") -> dict[str, tuple[str, ...]]:
-    for machine in cluster.machines:
+    for machine in cluster.both:
         machine.run_ok("systemctl disable --now mariadb mariadb.socket")
     cluster.a.run_ok(REPACK)
     cluster.add(sid, options)
@@ -46,7 +46,7 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
     assert not read_services(cluster)[sid]["running"]
     yield
     machine.run_ok("sleep 8")  # for a wrong start
-    assert not any("mariadbd" in each.list_programs() for each in cluster.machines)
+    assert not any("mariadbd" in each.list_programs() for each in cluster.both)
     assert machine.watchdog.state() == "active"
     machine.run_ok("rm /run/pause")
     cluster.wait_for("the end of the upgrade", lambda: machine.has("test -e /run/upgraded"))
@@ -74,14 +74,14 @@ def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None
 def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster, command: str) -> None:
     programs = add_mariadb(cluster, "unit:mariadb")
     cluster.a.run_ok("touch /run/restart")
-    with forbid_double_runs(cluster.machines, programs):
+    with forbid_double_runs(cluster.both, programs):
         with hold_upgrade(cluster, cluster.a, "unit:mariadb", DPKG):
             cluster.a.run_ok(command)
         wait_until_running(cluster, programs, cluster.b, exits=0)
 
 
 def test_all_nodes_warn_of_a_fallback_to_softdog(cluster: Cluster) -> None:
-    a, b = cluster.machines
+    a, b = cluster.both
     sysfs = "/sys/class/watchdog/watchdog0"
     load = f"mkdir {sysfs}; echo 0 > {sysfs}/nowayout; echo Software Watchdog > {sysfs}/identity"
     a.write("/usr/local/sbin/modprobe", f"#!/bin/sh\n{load}")  # the kernel is shared

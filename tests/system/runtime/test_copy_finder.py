@@ -7,7 +7,7 @@ import pytest
 from hacore.core.protocol.requests import FindCopies, Job, StopCopy
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore_lab.testing import ServiceCalls
-from tests.support.watchdog_machine import wait_until
+from tests.support.waiting import wait_until
 from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
 
 __all__ = ["node"]

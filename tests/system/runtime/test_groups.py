@@ -20,7 +20,7 @@ from hacore.node.runtime.service_searches import ServiceFinder
 from hacore.node.trace.recorder import Trace
 from hacore.services import Config, join_config, split_config
 from hacore_lab.local.process_kills import remove_empty_cgroups
-from tests.support.watchdog_machine import wait_until
+from tests.support.waiting import wait_until
 
 SID, NAMES, SECRET = "group:shop", ("ip", "disk", "db"), "5ecret"
 AGENT = """#!/bin/sh

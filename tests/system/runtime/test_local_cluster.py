@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 
@@ -150,13 +151,6 @@ def cluster(tmp_path: Path) -> Iterator[LocalClusterProcess]:
         for pid in left:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-
-
-def wait_until(condition: Callable[[], object], within_s: float = 15.0) -> None:
-    until = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < until, "it never came true"
-        time.sleep(0.01)
 
 
 def is_alive(pid: int) -> bool:

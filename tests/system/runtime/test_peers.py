@@ -6,12 +6,10 @@ import signal
 import socket
 import sqlite3
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from itertools import count
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -38,16 +36,9 @@ from hacore.node.runtime.lease_messages import (
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
+from tests.support.waiting import wait_until
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
-
-
-def wait_for(condition: Callable[[], Any]) -> Any:
-    until_s = time.monotonic() + MAX_WAIT_S
-    while not (result := condition()):
-        assert time.monotonic() < until_s
-        time.sleep(0.01)
-    return result
 
 
 class Alpha:
@@ -59,7 +50,7 @@ class Alpha:
         store = NodeStore(self.store, "alpha", "this boot")
         self.server = LeaseServer("alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S)
         self.directory = PeerDirectory()
-        wait_for(self.refresh)
+        wait_until(self.refresh)
 
     def refresh(self) -> bool:
         snapshot = read_unchecked(self.store)
@@ -76,7 +67,7 @@ class Alpha:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
         with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
             sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
-        wait_for(lambda: ping_peers(self.directory)["alpha"].addresses)
+        wait_until(lambda: ping_peers(self.directory)["alpha"].addresses)
         return self.server.collect(CollectLeaseRequests())
 
 
@@ -94,8 +85,8 @@ def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
     assert alpha.wake.wait(MAX_WAIT_S)
     assert alpha.server.collect(CollectLeaseRequests()) == (LeaseMessage("beta", 3),)
     alpha.server.agree(SendAgreement("beta", 3))
-    assert wait_for(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
-    assert wait_for(lambda: ping_peers(alpha.directory)["alpha"].extended) == {"beta"}
+    assert wait_until(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
+    assert wait_until(lambda: ping_peers(alpha.directory)["alpha"].extended) == {"beta"}
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
@@ -107,20 +98,20 @@ def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
 
 
 def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
-    copy = wait_for(alpha.load_monitor_copy)
+    copy = wait_until(alpha.load_monitor_copy)
     assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
-    assert wait_for(lambda: ping_peers(copy)["alpha"].addresses)
+    assert wait_until(lambda: ping_peers(copy)["alpha"].addresses)
     assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
 
 
 def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.node.runtime.lease_messages.REQUESTED_ROUND_INTERVAL_S", 3600.0)
-    copy = wait_for(alpha.load_monitor_copy)
+    copy = wait_until(alpha.load_monitor_copy)
     for is_requested, is_woken in ((False, False), (True, True), (True, False)):
         alpha.wake.clear()
         if is_requested:
             request_round(copy, Config(), "alpha")
-        wait_for(lambda: ping_peers(copy)["alpha"].addresses)
+        wait_until(lambda: ping_peers(copy)["alpha"].addresses)
         assert alpha.wake.is_set() == is_woken
 
 
@@ -132,7 +123,7 @@ def test_status_wakes_the_master_but_believes_only_a_renewal(alpha: Alpha, monke
 
 
 def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
-    wait_for(alpha.load_monitor_copy)
+    wait_until(alpha.load_monitor_copy)
     for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
         (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
         assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "metrics").stdout.splitlines()
@@ -150,21 +141,21 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
         client = LeaseClient("beta", Config())
         client.observe(read_unchecked(alpha.store))
         client.ask(AskPeers(("alpha",), 1))
-        request, source = wait_for(peer.receive)
+        request, source = wait_until(peer.receive)
         agreement = PeerMessage("agree", "alpha", "beta", request.nonce, 1)
         with closing(PeerSocket(lambda: PeerKeys.derive("0" * 64), is_local=True)) as forger:
             forger.send(replace(agreement, sender="forger"), source)
         peer.send(replace(agreement, sender="earlier", nonce="of an earlier process run"), source)
         peer.send(replace(agreement, sender="asker", kind="ask"), source)
         peer.send(agreement, source)
-        assert wait_for(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 1),)
+        assert wait_until(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 1),)
 
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
     before = alpha.directory.keys.lease
     result = run_hacore(alpha.home, "document", "delete", SECRET_KEY)
     assert result.returncode == 0, result.stderr
-    wait_for(alpha.refresh)
+    wait_until(alpha.refresh)
     assert alpha.directory.keys.lease != before
 
 
@@ -180,7 +171,7 @@ def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> N
 def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> None:
     alpha.deliver(replace(ASK, sender="alpha"))
     alpha.server.agree(SendAgreement("alpha", ASK.number))
-    wait_for(lambda: PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
+    wait_until(lambda: PeerDirectory.load(alpha.home / MONITOR_DIRECTORY).listeners)
     store = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]'
     (alpha.home / "hacore.toml").write_text(f'node = "alpha"\nstate = "{alpha.home}"\n{store}')
     result = run_hacore(alpha.home, "status")
@@ -192,10 +183,10 @@ def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> Non
 def test_invalid_key_and_address_are_replaced(alpha: Alpha) -> None:
     before = alpha.directory
     alpha.store.transact({}, {SECRET_KEY: {"secret": "short"}, listener_key("alpha"): {"addresses": 1, "port": 0}})
-    wait_for(alpha.refresh)
+    wait_until(alpha.refresh)
     assert alpha.directory.listeners == before.listeners
     assert alpha.directory.keys.lease != before.keys.lease
-    wait_for(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
+    wait_until(lambda: PeerDirectory.load(alpha.home) == alpha.directory)
     assert not (alpha.home / COPY_NAME).stat().st_mode & 0o077
 
 

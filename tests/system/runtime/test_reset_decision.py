@@ -21,7 +21,8 @@ from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.watchdog_machine import ROOT, wait_until
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT
 from tests.system.runtime.test_outages import OUTAGE_TIMING, block_writes, count_events
 from tests.system.runtime.test_service_killer import Node
 

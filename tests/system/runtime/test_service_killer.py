@@ -17,7 +17,8 @@ from hacore.services import Config
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.store_locations import becomes_true
-from tests.support.watchdog_machine import ROOT, wait_until
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT
 
 SID = "ocf:it"
 CONFIG: Config = {"agent": "test:it", "parameters": {"ip": "old"}}

@@ -27,7 +27,8 @@ from hacore.node.config.directory import TIMING_VARIABLE, create
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.needs import needs_fuse
 from tests.support.other_user import needs_root
-from tests.support.watchdog_machine import ROOT, WatchdogMachine, wait_until, watchdog_machine
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
 HARDWARE_S = 2.0
 LONG_HARDWARE_S = 12.0

@@ -1,0 +1,101 @@
+"""Clusters of machines that boot systemd, and run hacore from its unit as real servers do."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from hacore.node.stores.etcd import EtcdStore
+from tests.support.etcd.member import EtcdMember, wait_for_answer
+from tests.support.etcd.network import Network
+from tests.support.machine import Machine
+from tests.support.waiting import wait_for
+
+T = TypeVar("T")
+M = TypeVar("M", bound=Machine)
+
+MAX_WAIT_S = 150.0
+QUICK_TIMING = "--preset fast --set watchdog_s=16 --set call_timeout_s=1"
+"""A quarter of ``watchdog_s`` is the time for kills, which must suffice for container engines on a busy machine."""
+
+
+class SystemdCluster(Generic[M]):
+    """Machines on one network, which has a place for each of ``names``. ``cleanup`` removes them."""
+
+    def __init__(self, cleanup: ExitStack, names: Sequence[str]) -> None:
+        self._cleanup, self._names = cleanup, names
+        self.net = cleanup.enter_context(closing(Network(len(names))))
+        self.machines: dict[str, M] = {}
+
+    def add_machine(self, name: str, path: Path, create: Callable[[str, Path, Sequence[str]], M]) -> M:
+        """Boot a machine in its place. ``create`` gets the name, the path, and the prefix that enters the network."""
+        machine = create(name, path, self.net.command_prefix(self._names.index(name)))
+        self.machines[name] = self._cleanup.enter_context(closing(machine))
+        return machine
+
+    def running_machines(self) -> dict[str, M]:
+        return {name: machine for name, machine in self.machines.items() if machine.is_on()}
+
+    def reset_machines(self) -> set[str]:
+        """Return the machines whose watchdog has expired."""
+        return {name for name, machine in self.machines.items() if machine.watchdog.expired_s()}
+
+    def wait_for(self, what: str, condition: Callable[[], T | None]) -> T:
+        """Return the first true value of the condition. It is checked rarely, because it usually runs commands."""
+        return wait_for(what, condition, MAX_WAIT_S, interval_s=0.5, describe=self.describe)
+
+    def describe(self) -> str:
+        """Return the status and the latest logs, for the message of a failed test."""
+        script = "hacore status || true; journalctl -u 'hacore*' -n 30; journalctl -u etcd -n 3 | cut -c -400"
+        return "\n".join(machine.run(script).stdout for machine in self.running_machines().values())
+
+
+class TwoNodeCluster(SystemdCluster[M]):
+    """The nodes ``a`` and ``b``, with an etcd outside of them. ``timing`` has options of `hacore create`."""
+
+    def __init__(
+        self,
+        path: Path,
+        cleanup: ExitStack,
+        create_machine: Callable[[str, Path, Sequence[str]], M],
+        timing: str = QUICK_TIMING,
+    ) -> None:
+        super().__init__(cleanup, ("a", "b"))
+        self.etcd = EtcdMember(path, "etcd", f"http://{self.net.outside}:2379", f"http://{self.net.outside}:2380")
+        self.etcd.start()
+        cleanup.callback(self.etcd.kill)
+        self.a, self.b = self.both = [self.add_machine(name, path, create_machine) for name in self._names]
+        with closing(EtcdStore((self.etcd.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
+        risks = 'accepted_risks = ["plain-http", "no-authentication"]'
+        for machine in self.both:
+            machine.run_ok(f"hacore init --endpoint {self.etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
+        self.b.run_ok(f"hacore create --node a --node b {timing}")
+        for machine in self.both:
+            machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
+        self.wait_for(
+            "both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2")
+        )
+
+    def add(self, sid: str, options: str = "") -> None:
+        """Add a service on ``a``."""
+        self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
+
+    def find_node(self, sid: str) -> M | None:
+        """Return the machine on which the service is running, if both nodes are online."""
+        status = json.loads(self.b.run_ok("hacore status --json || true"))
+        if "nodes" not in status:  # the store has not answered, as right after a cable was plugged in
+            return None
+        is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
+        service = status["services"][sid]
+        is_running = service["state"] == "started" and service["running"]
+        return self.machines[service["node"]] if is_online and is_running else None
+
+    def read_state(self, sid: str) -> list[str]:
+        """Return the words of the service's state in ``hacore status``, such as started and running."""
+        row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
+        return row[1].split(", ") if row else []

@@ -1,0 +1,32 @@
+"""Tests wait for events, so that they do not depend on the speed of the machine."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+MAX_WAIT_S = 30.0
+
+
+def wait_for(
+    what: str,
+    condition: Callable[[], T | None],
+    within_s: float = MAX_WAIT_S,
+    *,
+    interval_s: float = 0.01,
+    describe: Callable[[], str] = str,
+) -> T:
+    """Return the first true value of the condition. After a timeout, fail with the text of ``describe``."""
+    until_s = time.monotonic() + within_s
+    while not (value := condition()):
+        assert time.monotonic() < until_s, f"timed out after {within_s:g} s waiting for {what}\n{describe()}"
+        time.sleep(interval_s)
+    return value
+
+
+def wait_until(condition: Callable[[], T | None], within_s: float = MAX_WAIT_S) -> T:
+    """Like :func:`wait_for`, for a condition that needs no description."""
+    return wait_for("the condition", condition, within_s)
