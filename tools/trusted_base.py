@@ -27,9 +27,14 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.reports.*",
         "services.agent_log",
         "services.*_advice",
+        "linux.systemd_status",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "services.check_runner",
+    ),
+    "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (
+        "linux.priority",
+        "node.runtime.timing_watch",
         "node.stores.etcd_watch",
     ),
     "the count is for real machines with etcd, which use no other store": ("proxmox.pmxcfs*",),

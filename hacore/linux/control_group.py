@@ -22,7 +22,6 @@ from hashlib import blake2b
 from pathlib import Path
 
 from hacore.linux import procfs
-from hacore.linux.tasks import share_calls
 
 # ENODEV: the cgroup was removed after the file was opened. EOPNOTSUPP: a threaded cgroup, whose processes are listed by
 # its parent.
@@ -89,20 +88,15 @@ def find_linked_cgroup(link: Path, name: str) -> ControlGroup:
 
 def _default_path(link: Path, name: str) -> Path | None:
     """Return where the cgroup behind ``link`` is created; None if this process has no control group."""
-    parent = _find_own_cgroup()
+    parent = find_cgroup("self")
     # Nodes on the same machine have services of the same name, so the digest depends on the node's directory.
     return parent and parent / f"{name}-{blake2b(os.fsencode(link), digest_size=4).hexdigest()}"
-
-
-@share_calls
-def _find_own_cgroup() -> Path | None:
-    return find_cgroup("self")
 
 
 def create_cgroup(link: Path, name: str) -> Path | None:
     """Return the entrance of the cgroup behind ``link``; create cgroup and link if necessary.
 
-    Returns None if that fails. :func:`unavailable_reason` explains why no cgroup can be created on this machine.
+    Returns None if that fails. `hacore doctor` explains why no cgroup can be created on this machine.
     """
     if entrance := ControlGroup(link).entrance:
         return entrance
@@ -141,14 +135,6 @@ def find_root() -> Path | None:
     """Return the control group that contains all processes of this machine; None like :func:`find_cgroup`."""
     init = find_cgroup(1)
     return init.parent if init and init.name == "init.scope" else init
-
-
-def unavailable_reason(pid: int | str) -> str:
-    """Return why the process may not create control groups; "" if it may, as far as this process can see."""
-    cgroup = find_cgroup(pid)
-    if cgroup is None:
-        return "control groups (cgroups v2) are not mounted"
-    return "" if os.access(cgroup, os.W_OK) else f"{cgroup} is not writable"
 
 
 def _walk(cgroup: str) -> list[str]:

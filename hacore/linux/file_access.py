@@ -30,7 +30,7 @@ def read_secret(path: str) -> str:
     return text
 
 
-def open_private(path: Path | str, flags: int, *, dir_fd: int | None = None) -> int:
+def open_private(path: Path | str, flags: int) -> int:
     """Open a file that only this user may access, and create it if it does not exist. Raises OSError.
 
     Any user who may open a lock file may also hold its lock (man 2 flock). So a file that others can access,
@@ -39,9 +39,9 @@ def open_private(path: Path | str, flags: int, *, dir_fd: int | None = None) -> 
     try:
         if flags & os.O_EXCL:
             raise FileNotFoundError
-        fd = os.open(path, flags | os.O_CLOEXEC, dir_fd=dir_fd)
+        fd = os.open(path, flags | os.O_CLOEXEC)
     except FileNotFoundError:
-        fd = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, 0o600, dir_fd=dir_fd)
+        fd = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, 0o600)
     if os.fstat(fd).st_mode & 0o077:
         os.fchmod(fd, 0o600)
     return fd

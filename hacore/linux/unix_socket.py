@@ -9,20 +9,17 @@ through /proc/self/fd/N/NAME, where N is their open directory.
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import json
 import os
 import selectors
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeAlias
 
 from hacore.linux.clock import now_s
-from hacore.linux.file_access import open_private
 
 Message: TypeAlias = dict[str, Any]
 
@@ -72,11 +69,11 @@ class _LineDecoder:
 
 
 @contextmanager
-def _short_path(path: Path) -> Iterator[tuple[int, str]]:
-    """Yield a descriptor of the directory of ``path``, and a short name that reaches ``path`` through it."""
+def _short_path(path: Path) -> Iterator[str]:
+    """Yield a short name that reaches ``path`` through a descriptor of its directory."""
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield directory, f"/proc/self/fd/{directory}/{path.name}"
+        yield f"/proc/self/fd/{directory}/{path.name}"
     finally:
         os.close(directory)
 
@@ -87,7 +84,7 @@ def connect(path: Path, timeout_s: float) -> socket.socket:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.settimeout(max(timeout_s, 0.001))
-        with _short_path(path) as (_, name):
+        with _short_path(path) as name:
             sock.connect(name)
     except BaseException:
         sock.close()
@@ -98,52 +95,19 @@ def connect(path: Path, timeout_s: float) -> socket.socket:
 def listen(path: Path) -> socket.socket:
     """Return a non-blocking socket that listens at ``path``, accessible to this user only.
 
-    The socket file of a dead process is replaced. Raises OSError with EADDRINUSE if a running process listens there, or
-    is about to.
+    An old socket file is replaced, so the caller must hold a lock that excludes a second server.
     """
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
         os.fchmod(listener.fileno(), 0o600)  # bind gives this mode to the socket file
-        with _short_path(path) as (directory, name), _hold_bind_lock(path, directory):
-            if _has_listener(path):
-                raise _in_use_error(path)
-            with suppress(FileNotFoundError):
-                os.unlink(path.name, dir_fd=directory)
+        path.unlink(missing_ok=True)
+        with _short_path(path) as name:
             listener.bind(name)
             listener.listen(MAX_CLIENTS)
     except BaseException:
         listener.close()
         raise
     return listener
-
-
-@contextmanager
-def _hold_bind_lock(path: Path, directory: int) -> Iterator[None]:
-    """Keep two processes from replacing the same stale socket file. The lock has a private file, because every user
-    who can read the directory could lock that."""
-    lock = open_private(f"{path.name}.lock", os.O_RDWR, dir_fd=directory)
-    try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise _in_use_error(path) from None
-        yield
-    finally:
-        os.close(lock)
-
-
-def _in_use_error(path: Path) -> OSError:
-    return OSError(errno.EADDRINUSE, "another process is listening on this socket", str(path))
-
-
-def _has_listener(path: Path) -> bool:
-    try:
-        connect(path, 1.0).close()
-    except (FileNotFoundError, ConnectionRefusedError):
-        return False
-    except (BlockingIOError, TimeoutError):
-        return True  # its backlog is full: it is slow, not dead
-    return True
 
 
 class SocketClient:
@@ -220,8 +184,6 @@ class Server:
 
     ``on_message`` may raise ValueError for an invalid message. Its client is then disconnected, like one that sends
     anything but JSON lines. ``on_disconnect`` is called once for each client that disconnected or was disconnected.
-
-    Raises OSError with EADDRINUSE if another process listens at ``path``.
     """
 
     def __init__(
@@ -238,7 +200,6 @@ class Server:
         self._connections: set[Connection] = set()
         self._last_number = 0
         self._listener = listen(path)
-        self._inode = path.stat().st_ino
         selector.register(self._listener, selectors.EVENT_READ, self._accept)
 
     def reserve(self, number: int) -> None:
@@ -272,9 +233,7 @@ class Server:
         self.drop_all()
         self._selector.unregister(self._listener)
         self._listener.close()
-        with suppress(FileNotFoundError):
-            if self._path.stat().st_ino == self._inode:
-                self._path.unlink()
+        self._path.unlink(missing_ok=True)
 
     def _accept(self) -> None:
         try:

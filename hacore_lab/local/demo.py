@@ -17,15 +17,16 @@ from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.node_queries import LocalClusterError, call_cluster
+from hacore.admin.machine.first_documents import create
+from hacore.admin.machine.processes import handle_signals, is_daemon
 from hacore.core.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
-from hacore.linux.own_process import handle_signals, own_command
+from hacore.linux.own_process import own_command
 from hacore.linux.procfs import descendants
-from hacore.node.config.directory import create, read_settings, timing_of
-from hacore.node.runtime.supervisor import is_daemon
+from hacore.node.config.directory import read_settings, timing_of
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.local.sqlite import SqliteStore, store_path

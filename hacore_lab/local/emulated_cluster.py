@@ -33,13 +33,15 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeAlias
 
 from hacore.admin.api.node_queries import LocalClusterError
+from hacore.admin.machine.first_documents import create
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
-from hacore.linux.own_process import own_command, set_realtime_priority
+from hacore.linux.own_process import own_command
+from hacore.linux.priority import set_realtime_priority
 from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, find_descendants, reap
 from hacore.linux.unix_socket import Connection, Message, Server, serve
-from hacore.node.config.directory import create, read_members, read_settings, timing_of
+from hacore.node.config.directory import read_members, read_settings, timing_of
 from hacore_lab.local.emulated_watchdog import EmulatedWatchdog
 from hacore_lab.local.process_kills import kill_descendants, kill_marked, remove_empty_cgroups
 

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from hacore.core.daemons.base import use_table_stepper
 from hacore.core.daemons.takeover import (
     ObservePair,
     PairObservation,
@@ -30,6 +29,7 @@ from hacore_lab.sim.node_links import MAX_STATUS_S, fencing_setting
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.request_handlers import ANSWER_LATER
 from hacore_lab.sim.simulator import RESTART_DELAY_S, Simulator
+from hacore_lab.table_stepper import use_table_stepper
 
 WATCH_INTERVAL_S = 0.5
 SWITCH_TIMEOUT_S = 20.0

@@ -24,7 +24,6 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Any, Protocol
 
-from hacore.core.daemons.base import use_table_stepper
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.watchdog_mux import WatchdogMux
@@ -55,6 +54,7 @@ from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import Replicas, track_health
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
+from hacore_lab.table_stepper import use_table_stepper
 
 RESTART_DELAY_S = 1.0
 """A daemon that was killed is started again after this time."""

@@ -15,13 +15,14 @@ from typing import Any
 
 import msgspec
 
-from hacore.core.daemons.base import Daemon, use_table_stepper
+from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.properties import REPLAY
 from hacore.core.protocol.requests import EXIT_NOTICE, HANG_NOTICE, Job, Outcome, Request
 from hacore.node.trace.format import request_fields
+from hacore_lab.table_stepper import use_table_stepper
 from hacore_lab.trace_check.decoding import as_recorded, decode_answer
 from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
 

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.base import Daemon, use_table_stepper
+from hacore.core.daemons.base import Daemon
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     RELEASE_MODES,
@@ -82,6 +82,7 @@ from hacore_lab.sim.scenario_format import (
 )
 from hacore_lab.sim.simulated_host import describe_service, survives_migration
 from hacore_lab.sim.simulator_core import EventLog
+from hacore_lab.table_stepper import use_table_stepper
 from model_check.pve_rows.pve_tables import PVE_TABLES, pve_timing
 from model_check.pve_rows.substitution import PVE_STATE_NAMES
 from tests.pve.pve_daemons import MAX_RELOCATE, PveCrm, PveLrm, PveWorker

@@ -29,7 +29,7 @@ from typing import Any
 import mfusepy
 
 from hacore.linux.clock import now_s
-from hacore.linux.own_process import set_realtime_priority
+from hacore.linux.priority import set_realtime_priority
 from hacore.node.watchdogs import watchdog_device as api
 
 SYSFS = "/sys/class/watchdog/watchdog0"

@@ -15,7 +15,7 @@ from typing import NoReturn
 
 import pytest
 
-from hacore.linux.control_group import unavailable_reason
+from hacore.admin.api.machine_checks import unavailable_reason
 
 SEARCH_PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 

@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import fields
 
 from hacore.admin.api.arguments import convert_argument
+from hacore.admin.machine.first_documents import TIMING_NAMES
 from hacore.core.documents.checks import Check, validate_checks, validate_member_lists
 from hacore.core.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.core.documents.rules import Rule
@@ -38,7 +39,6 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
-from hacore.node.config.directory import TIMING_NAMES
 from hacore.node.stores.encoding import encode_value
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import socket
@@ -18,7 +19,7 @@ from hacore.admin.explain.findings import Finding, fail, ok, warn
 from hacore.admin.explain.findings import FindingCode as Code
 from hacore.core.protocol.durations import Timing
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import find_cgroup, unavailable_reason
+from hacore.linux.control_group import find_cgroup
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import is_active, is_enabled
@@ -228,3 +229,11 @@ def can_abort_connections() -> bool:
         except OSError:
             return False
     return True
+
+
+def unavailable_reason(pid: int | str) -> str:
+    """Return why the process may not create control groups; "" if it may, as far as this process can see."""
+    cgroup = find_cgroup(pid)
+    if cgroup is None:
+        return "control groups (cgroups v2) are not mounted"
+    return "" if os.access(cgroup, os.W_OK) else f"{cgroup} is not writable"

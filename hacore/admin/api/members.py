@@ -11,13 +11,14 @@ from typing import NamedTuple
 from hacore.admin.api.arguments import require_member
 from hacore.admin.api.store_access import StoreConnection, read, update
 from hacore.admin.explain.findings import Finding, refuse_failures
+from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATUS, Settings, check_node, members_of
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.manager.dry_run import check_node_can_leave
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot
-from hacore.node.config.directory import POLL_INTERVAL_S, create, read_members, timing_of
+from hacore.node.config.directory import read_members, timing_of
 from hacore.node.config.machine import load_config
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.machine.first_documents import TIMING_NAMES, check_timing_names
 from hacore.core.protocol.durations import DERIVABLE_NAMES, SAFETY_INEQUALITY, Timing
-from hacore.node.config.directory import TIMING_NAMES, check_timing_names, read_members, read_settings
+from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.machine.processes import is_daemon
 from hacore.admin.machine.watchdog_tools import (
     create_log,
     driver_modules,
@@ -22,7 +23,6 @@ from hacore.core.errors import HacoreError, NotFoundError
 from hacore.linux import procfs
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, load_config
-from hacore.node.runtime.supervisor import is_daemon
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import (

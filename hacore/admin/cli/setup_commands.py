@@ -29,9 +29,9 @@ from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.admin.cli.output import format_columns, print_answer, print_json
 from hacore.admin.cli.status_commands import print_warnings
+from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.core.errors import StoreError
-from hacore.linux.own_process import handle_signals
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:

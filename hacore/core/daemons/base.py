@@ -44,11 +44,8 @@ class Stepper:
     """The current state of one daemon in its table: a model of a ``transitions.Machine`` that is built from the table.
 
     The machine's states are the table's states. Its only trigger, ``step``, has one transition per row, in the order of
-    the rows: the row's guard is the transition's condition, and the row's actions are the callbacks that run after the
-    transition. The callbacks only record the actions; the daemon turns them into requests. So the machine is in its new
-    state before any effect happens.
-
-    ``pending_actions`` holds the actions of the row that fired last, in the row's order.
+    the rows: the row's guard is the transition's condition, and its callback only records the row. The daemon then
+    turns the row's actions into requests. So the machine is in its new state before any effect happens.
     """
 
     def __init__(self, table: Table, state: str | None = None, machine: Machine | None = None) -> None:
@@ -56,8 +53,6 @@ class Stepper:
             raise TableError(f"table {table.name} has no state {state}")
         self.table = table
         self.state = state or table.initial
-        self.pending_actions: list[Action] = []
-        self.fired_rows: list[Row] = []
         self._step = (machine or cached_machine(table)).events["step"]
 
     def step(self, true_facts: Collection[Fact]) -> Row:
@@ -65,35 +60,12 @@ class Stepper:
 
         Raises TableError if there is none; the state does not change then.
         """
-        self.pending_actions, self.fired_rows = [], []
+        fired: list[Row] = []
         if self.table.by_state[self.state]:  # a final state has no transitions
-            self._step.trigger(self, fact=true_facts.__contains__)
-        if not self.fired_rows:
+            self._step.trigger(self, fact=true_facts.__contains__, fired=fired)
+        if not fired:
             raise TableError(f"table {self.table.name}: state {self.state} is final or has no row that holds")
-        return self.fired_rows[0]
-
-
-class TableStepper(Stepper):
-    """The same without ``transitions``, for the many steps of simulations. A test compares both."""
-
-    def __init__(self, table: Table) -> None:
-        self.table, self.state = table, table.initial
-        self.pending_actions, self.fired_rows = [], []
-        self._row_cache = _row_cache_of(table)
-
-    def step(self, true_facts: Collection[Fact]) -> Row:
-        case = (self.state, *[fact.name for fact in true_facts])
-        row = self._row_cache.get(case)
-        if row is None:
-            row = self._row_cache[case] = self.table.find_row(self.state, true_facts.__contains__)
-        self.state, self.pending_actions = row.target, [*row.do]
-        return row
-
-
-@cache
-def _row_cache_of(_: Table) -> dict[tuple[str, ...], Row]:
-    """A cache for one table: the row that fires, by the state and the facts that held. Most steps recur often."""
-    return {}
+        return fired[0]
 
 
 @cache
@@ -103,7 +75,7 @@ def cached_machine(table: Table) -> Machine:
 
 
 def build_machine(table: Table) -> Machine:
-    """Build a machine from the table: rows in order, guards as conditions, actions recorded after the transition."""
+    """Build a machine from the table: rows in order, guards as conditions, the row recorded after the transition."""
     machine = Machine(
         model=None,
         states=[state.name for state in table.states],
@@ -118,7 +90,7 @@ def build_machine(table: Table) -> Machine:
             row.state,
             row.target,
             conditions=partial(_holds, row),
-            after=[partial(_note_row, row), *(partial(_note_action, action) for action in row.do)],
+            after=partial(_note_row, row),
         )
     return machine
 
@@ -128,17 +100,7 @@ def _holds(row: Row, event: EventData) -> bool:
 
 
 def _note_row(row: Row, event: EventData) -> None:
-    _stepper_of(event).fired_rows.append(row)
-
-
-def _note_action(action: Action, event: EventData) -> None:
-    _stepper_of(event).pending_actions.append(action)
-
-
-def _stepper_of(event: EventData) -> Stepper:
-    model = event.model
-    assert isinstance(model, Stepper)
-    return model
+    event.kwargs["fired"].append(row)
 
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -261,7 +223,7 @@ class StateMachine:
         if notification := self.announce(row, tuple([fact.name for fact in true_facts])):
             yield notification
         self.given = row.given
-        for action in self.stepper.pending_actions:
+        for action in row.do:
             requests = (self._action_methods.get(action.name) or self._find_action_method(action))()
             if requests is not None:
                 yield from requests
@@ -299,12 +261,6 @@ class StateMachine:
         method = getattr(self, self._bindings["_performs"][action])
         perform = self._action_methods[action.name] = partial(method, action) if len(method._performs) > 1 else method
         return perform
-
-
-def use_table_stepper(machine: M) -> M:
-    """Let a new state machine use the faster stepper, for simulations and replays, and return the machine."""
-    machine.stepper = TableStepper(machine.active_table)
-    return machine
 
 
 class Daemon(StateMachine):

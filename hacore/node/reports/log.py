@@ -20,7 +20,7 @@ from typing import Any
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import EmitEvent, Unavailable
 from hacore.linux.clock import now_s
-from hacore.linux.own_process import ordinary_priority_prefix
+from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.tasks import MAX_QUEUED, BackgroundWriter
 from hacore.node.history.event_types import INFO, format_event, severity
 

@@ -1,4 +1,4 @@
-"""The CRM's process on a real node: power fencing, the answers to peers, and the restart for a new timing.
+"""The CRM's process on a real node: power fencing, and the answers to peers.
 
 Each power-off runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the BMCs of the
 other nodes, because it may become master when one of these nodes fails. A BMC that has changed from on to off shows
@@ -7,9 +7,6 @@ that its node has lost power, so the master need not wait for the node's lock.
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
 import threading
 from contextlib import suppress
 from functools import partial
@@ -19,19 +16,16 @@ from pathlib import Path
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import SETTINGS, dump, settings_of
 from hacore.core.documents.service_facts import collect_facts
-from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
-from hacore.core.manager.node_lifecycle import TimingChange
-from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Snapshot
 from hacore.linux.clock import boot_id, now_s
-from hacore.linux.own_process import own_command
 from hacore.linux.tasks import BackgroundTask, TaskRunner
-from hacore.node.config.directory import timing_of
 from hacore.node.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseServer
+from hacore.node.runtime.timing_watch import TimingWatch
 from hacore.services import describe_service
 
 MONITOR_INTERVAL_S = 60.0
@@ -42,8 +36,8 @@ GATHER_S = 1.0
 """For how long a CRM that is not needed as master lets changes of the documents accumulate."""
 
 
-def run_crm(directory: Path, node: str, init_pid: int = 0) -> None:
-    """Run a node's CRM until it exits. It dies with ``init_pid``, unless that is 0."""
+def run_crm(directory: Path, node: str, init_pid: int) -> None:
+    """Run a node's CRM until it exits. It dies with ``init_pid``."""
     with become_daemon("crm", directory, node, init_pid) as timing:
         CrmHost(Crm(node, timing), directory, init_pid).run()
 
@@ -57,7 +51,7 @@ class CrmHost(DaemonHost[Crm]):
         self.peers = LeaseServer(
             crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
         )
-        self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid) if init_pid else None
+        self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
         self.handlers |= self.peers.handlers
         self.handlers |= {
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
@@ -68,8 +62,7 @@ class CrmHost(DaemonHost[Crm]):
     def observe_documents(self, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
         self.fencing.monitor_devices(self.daemon.node, snapshot)
-        if self.timing_watch:
-            self.timing_watch.observe(snapshot)
+        self.timing_watch.observe(snapshot)
 
     def follow_round(self) -> None:
         master = Lock.from_document(self.daemon.mastership.lock).owner
@@ -154,50 +147,3 @@ class FencingWorkers:
     def _fail(self, request: PowerOff, problem: BaseException) -> PowerOutcome:
         reason = str(problem) if isinstance(problem, PowerError) else repr(problem)
         return PowerOutcome(request.target, request.revision, off=False, reason=reason)
-
-
-CHECK_RETRY_S = 10.0
-"""After this time an installation or configuration that has failed its check is checked again."""
-RESTART_RETRY_S = 60.0
-"""After this time a restart is requested again: the node abandons it if the LRM crashes meanwhile."""
-
-
-class TimingWatch:
-    """Has the node's main process restart all daemons when it is this node's turn in a change of the timing."""
-
-    def __init__(self, directory: Path, node: str, timing: Timing, main_pid: int) -> None:
-        self._node, self._timing, self._main_pid = node, timing, main_pid
-        self._check_command = own_command(directory, "node", node, "--check")
-        self._check: subprocess.Popen[bytes] | None = None
-        self._documents = DocumentFilter()
-        self._unchanged_revision = 0
-        """A revision of the settings that has this node's timing."""
-        self._next_request_s = 0.0
-
-    def observe(self, snapshot: Snapshot) -> None:
-        """Process a read of all documents. Damaged or missing settings change nothing."""
-        if self._check and self._check.poll() is None:
-            return
-        finished_check, self._check = self._check, None
-        revision = snapshot[SETTINGS].revision
-        if revision in {0, self._unchanged_revision} or now_s() < self._next_request_s:
-            return
-        self._documents.apply(snapshot)
-        if self._documents.invalid_parts:
-            return
-        with suppress(TimingError):
-            if timing_of(settings_of(snapshot)) == self._timing:
-                self._unchanged_revision = revision
-            elif TimingChange(snapshot).is_restart_due(self._node):
-                self._restart_after(finished_check)
-
-    def _restart_after(self, check: subprocess.Popen[bytes] | None) -> None:
-        """Restart only after a check, as for a reload: if the main process cannot start again, its services end."""
-        if check is None:
-            with suppress(OSError):  # the next read tries again
-                self._check = subprocess.Popen(self._check_command)
-        elif check.returncode:  # it has logged the reason
-            self._next_request_s = now_s() + CHECK_RETRY_S
-        else:
-            self._next_request_s = now_s() + RESTART_RETRY_S
-            os.kill(self._main_pid, signal.SIGUSR2)

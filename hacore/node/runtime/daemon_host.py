@@ -37,7 +37,6 @@ from hacore.core.protocol.requests import (
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
-from hacore.linux.own_process import SystemdNotifier
 from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter, Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
@@ -74,10 +73,9 @@ POLL_INTERVAL_S = 0.05
 def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Iterator[Timing]:
     """Hold the lock of the node's ``crm`` or ``lrm``, and yield its timing. Raises AlreadyRunningError.
 
-    The process dies with ``init_pid``, unless that is 0.
+    The process dies with ``init_pid``, the node's main process.
     """
-    if init_pid:
-        die_with_parent(init_pid)
+    die_with_parent(init_pid)
     home = state_path(directory, node)
     make_private_directory(home)
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
@@ -181,13 +179,9 @@ class DaemonHost(ABC, Generic[D]):
     def run(self) -> None:
         """Run rounds until the daemon ends."""
         self.signals.open()
-        systemd = SystemdNotifier()
-        systemd.notify(READY=1)
         while sleep := self.run_round():
-            systemd.feed_watchdog()
-            systemd.notify(STATUS=f"{self.daemon.public_state}.")
             self.follow_round()
-            if self.store.is_replaced and self.init_pid and not self.signals.pending:
+            if self.store.is_replaced and not self.signals.pending:
                 os.kill(self.init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
             self._sleep(sleep)
         self.signals.close()

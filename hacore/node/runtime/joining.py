@@ -165,10 +165,9 @@ class JoiningSupervisor(NodeSupervisor):
 
     def _end_cluster_shutdown(self) -> None:
         """End a shutdown of the cluster. Raises StoreError, also if another node ends it at the same moment."""
-        if request := end_shutdown(read_documents(self.directory, "")):
-            with closing(open_store(self.directory, OPERATOR_TIMEOUT_S)) as store:
-                if not isinstance(store.transact(request.checks, request.writes), Committed):
-                    raise StoreError("the end of the cluster's shutdown is not recorded yet")
+        request = end_shutdown(read_documents(self.directory, ""))
+        if request and not _commit(self.directory, request):
+            raise StoreError("the end of the cluster's shutdown is not recorded yet")
 
 
 def choose_timing(directory: Path, node: str) -> Timing:
@@ -177,8 +176,5 @@ def choose_timing(directory: Path, node: str) -> Timing:
     change = TimingChange(snapshot)
     timing = change.next_timing(node)
     if timing != change.in_use.get(node):
-        with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
-            answer = store.transact({}, {timing_key(node): timing.settings()})
-        if isinstance(answer, Unavailable):
-            raise StoreError(f"cannot record the timing of {node}: {answer.reason}")
+        _commit(directory, Transact({}, {timing_key(node): timing.settings()}))
     return timing

@@ -50,8 +50,8 @@ from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 
 
-def run_lrm(directory: Path, node: str, init_pid: int = 0) -> None:
-    """Run a node's LRM until it exits. It dies with ``init_pid``, unless that is 0."""
+def run_lrm(directory: Path, node: str, init_pid: int) -> None:
+    """Run a node's LRM until it exits. It dies with ``init_pid``."""
     with become_daemon("lrm", directory, node, init_pid) as timing:
         LrmHost(Lrm(node, timing), directory, init_pid).run()
 

@@ -1,8 +1,8 @@
 """The watchdog multiplexer's process on a real node.
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
-CPU or memory (:mod:`hacore.linux.own_process`), not for the disk of its trace (:mod:`hacore.node.trace.recorder`), and
-not for the reader of its output (:mod:`hacore.linux.tasks`). Only this loop feeds systemd's own watchdog.
+CPU or memory (:mod:`hacore.linux.priority`), not for the disk of its trace (:mod:`hacore.node.trace.recorder`), and
+not for the reader of its output (:mod:`hacore.linux.tasks`).
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ from hacore.core.protocol.requests import (
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
-from hacore.linux.own_process import SurvivingRecord, SystemdNotifier, protect_process
+from hacore.linux.own_process import SurvivingRecord
+from hacore.linux.priority import protect_process
 from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import read_timing
@@ -163,7 +164,7 @@ def _serve_clients(
     ``open_watchdog`` opens the hardware watchdog with the timeout ``timing.hardware_s``, or raises OSError.
     """
     warnings = list(protect_process())
-    background, systemd = BackgroundWriter(), SystemdNotifier()
+    background = BackgroundWriter()
     log = Log("watchdog", background)
     for warning in warnings:
         log.log(f"the watchdog multiplexer runs {warning}", WARNING)
@@ -177,10 +178,6 @@ def _serve_clients(
     trace = _FilteredTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
     trace.write_start(timing)
 
-    def emit(event: EmitEvent) -> None:
-        log.log_event(event)
-        systemd.notify(STATUS=f"The watchdog is {mux.public_state}.")
-
     handlers: Handlers = {
         Clock: lambda _: now_s(),
         Receive: lambda request: server.receive(request.until_s),
@@ -191,12 +188,10 @@ def _serve_clients(
         ShortenTimeout: lambda _: hardware.shorten_timeout(),
         CloseHardware: lambda _: hardware.close(),
         RowFired: lambda _: None,
-        EmitEvent: emit,
+        EmitEvent: log.log_event,
     }
-    systemd.notify(READY=1, STATUS="The watchdog is closed.")
     while not mux.is_finished and not (stop_signals and not mux.deadlines):
         run_requests(mux.run_round(), handlers, trace.write_request)
-        systemd.feed_watchdog()
     while mux.is_finished:
         signal.pause()
     server.close()

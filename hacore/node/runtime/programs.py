@@ -1,7 +1,7 @@
 """The command lines with which a node starts its own processes, after ``python -m hacore``.
 
     -C DIR node NAME --joined LOCK HOME
-    -C DIR daemon crm|lrm NAME [--init PID]
+    -C DIR daemon crm|lrm NAME --init PID
     -C DIR daemon watchdog NAME [--init PID] [--record FD FD] [--spare]
 
 These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
@@ -48,10 +48,10 @@ def run_program(words: list[str]) -> bool:
         match words:
             case ["-C", directory, "node", node, "--joined", lock, home]:
                 load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
-            case ["-C", directory, "daemon", "crm", node, *options]:
-                load_program("crm_host").run_crm(Path(directory), node, *_read_numbers(options, "--init", 1))
-            case ["-C", directory, "daemon", "lrm", node, *options]:
-                load_program("lrm_host").run_lrm(Path(directory), node, *_read_numbers(options, "--init", 1))
+            case ["-C", directory, "daemon", "crm", node, "--init", init_pid]:
+                load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
+            case ["-C", directory, "daemon", "lrm", node, "--init", init_pid]:
+                load_program("lrm_host").run_lrm(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--init", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux

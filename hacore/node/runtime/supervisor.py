@@ -29,19 +29,13 @@ from pathlib import Path
 from typing import NoReturn
 
 from hacore import __version__
-from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock, lock_holder_pid
-from hacore.linux.own_process import (
-    SurvivingRecord,
-    SystemdNotifier,
-    own_command,
-    protect_process,
-    raise_priority,
-    set_realtime_priority,
-)
+from hacore.linux.own_process import SurvivingRecord, own_command
+from hacore.linux.priority import protect_process, raise_priority, set_realtime_priority
 from hacore.linux.procfs import become_subreaper, reap
+from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import Task
 from hacore.node.reports.service_logs import cap_logs
 
@@ -86,17 +80,6 @@ def wait_until_needed() -> bool:
     with Path(os.devnull).open("rb") as nothing:
         os.dup2(nothing.fileno(), 0)
     return is_needed
-
-
-def is_waiting_spare(pid: int) -> bool:
-    """Whether this daemon is a spare that was not activated. Its command line stays the same afterwards."""
-    return procfs.read_link(f"/proc/{pid}/fd/0").startswith("pipe:")
-
-
-def is_daemon(pid: int, kind: str) -> bool:
-    """Whether the process is a daemon of this kind, other than a waiting spare."""
-    arguments = (procfs.read_file(f"/proc/{pid}/cmdline") or b"").split(b"\0")
-    return b"daemon" in arguments and kind.encode() in arguments and not is_waiting_spare(pid)
 
 
 DAEMONS = ("watchdog", "crm", "lrm")
@@ -190,8 +173,7 @@ class NodeSupervisor:
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while self._needs_daemons or self.pids:
             self._start_daemons(lock)
-            systemd.notify(READY=1, STATUS=f"hacore {__version__} runs {', '.join(self.pids)}.")
-            systemd.feed_watchdog()
+            systemd.notify(f"hacore {__version__} runs {', '.join(self.pids)}.")
             arrived = signal.sigtimedwait(HANDLED_SIGNALS, self._wait_s())
             self._reap()
             if arrived:

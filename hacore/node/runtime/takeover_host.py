@@ -33,8 +33,8 @@ from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import takeover_table as protocol
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import replace_private
-from hacore.linux.own_process import SystemdNotifier
 from hacore.linux.peer_socket import has_carrier
+from hacore.linux.systemd_status import SystemdNotifier
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.fence_agents import FenceDevice, PowerError, power_off, query_status
@@ -69,10 +69,10 @@ def run_takeover(directory: Path) -> NoReturn:
 
     def report(text: str) -> None:
         print(text, file=sys.stderr, flush=True)
-        systemd.notify(STATUS=text)
+        systemd.notify(text)
 
     host = TakeoverHost(directory, report)
-    systemd.notify(READY=1)
+    systemd.notify("examining the store")
     while True:
         began_s = now_s()
         with etcd_member.lock_member():

@@ -50,7 +50,7 @@ class WatchdogServer:
     ``clients`` are those of a killed multiplexer, with the descriptors of their connections. One without a connection
     is gone.
 
-    Raises OSError with EADDRINUSE if another multiplexer listens at ``path``; a dead one's socket file is replaced.
+    A dead multiplexer's socket file is replaced, so the caller must hold the multiplexer's lock.
     """
 
     def __init__(self, path: Path, clients: Mapping[int, int | None] | None = None) -> None:

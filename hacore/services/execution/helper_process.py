@@ -22,7 +22,7 @@ from typing import IO
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import cgroup_exec, process_search, procfs
 from hacore.linux.clock import now_s
-from hacore.linux.own_process import ordinary_priority_prefix
+from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.procfs import Process, TreeKill, open_pidfd
 from hacore.services.execution import CancelledError, current_operation, raise_if_cancelled
 

@@ -16,13 +16,13 @@ from typing import Any
 
 from hacore.admin.api.node_queries import LocalClusterError, call_cluster
 from hacore.admin.api.store_access import update
+from hacore.admin.machine.first_documents import create
+from hacore.admin.machine.processes import is_daemon
 from hacore.core.documents.schema import RESOURCES, Resource, Status, lrm_of, resources_of, status_of
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import Committed, Snapshot
 from hacore.linux.procfs import descendants
-from hacore.node.config.directory import create
 from hacore.node.config.machine import open_store
-from hacore.node.runtime.supervisor import is_daemon
 from hacore.node.stores import Store
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.demo import SERVICES

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux.own_process import raise_priority
+from hacore.linux.priority import raise_priority
 from hacore.services import ServiceError
 from hacore.services.execution import helper_process
 from hacore.services.execution.helper_process import ProcessResult

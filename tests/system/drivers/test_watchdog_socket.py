@@ -1,6 +1,5 @@
 """The multiplexer's socket and its clients: each end handles any failure of the other."""
 
-import errno
 import os
 import signal
 import socket
@@ -341,17 +340,6 @@ def _is_closed(link: socket.socket) -> bool:
 # ------------------------------------------------------------------------------------------------- the socket file
 
 
-def test_socket_in_use_is_not_replaced(path: Path, mux: WatchdogServer) -> None:
-    with pytest.raises(OSError, match="another process is listening") as refused:
-        WatchdogServer(path)
-    assert refused.value.errno == errno.EADDRINUSE
-    with connect(path, 5) as link:
-        link.sendall(b'{"n": 1, "do": "open", "deadline_s": 2}\n')
-        message = mux.receive(near_deadline_s())
-        assert message is not None
-        assert message.verb == "open"
-
-
 def test_stale_socket_file_is_replaced(path: Path) -> None:
     program = (
         "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogServer\n"
@@ -363,9 +351,6 @@ def test_stale_socket_file_is_replaced(path: Path) -> None:
     ) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        process.send_signal(signal.SIGSTOP)
-        with pytest.raises(OSError, match="listening"):
-            WatchdogServer(path)  # it is slow, not dead
         process.send_signal(signal.SIGKILL)
     assert path.exists()
     mux = WatchdogServer(path)

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from hacore.admin.cli import main
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
+from hacore.admin.machine.first_documents import create
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
-from hacore.node.config.directory import create
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import lrm_of, resources_of
-from hacore.node.config.directory import create, read_members, read_settings
+from hacore.node.config.directory import read_members, read_settings
 from hacore_lab.local.demo import SERVICES, TIMING
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, run_hacore

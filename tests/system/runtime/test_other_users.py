@@ -43,7 +43,7 @@ def test_daemons_files_are_private_even_in_an_open_directory(open_path: Path) ->
 
 
 @needs("flock")
-def test_locks_of_an_earlier_version_become_private(open_path: Path) -> None:
+def test_locks_that_others_can_open_become_private(open_path: Path) -> None:
     lock = open_path / "lrm.lock"
     lock.touch(0o644)
     assert run_as_nobody("flock", "--nonblock", lock, "true").returncode == 0

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.machine.processes import is_waiting_spare
 from hacore.core.protocol.requests import Committed
 from hacore.linux.procfs import children
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.runtime.supervisor import is_waiting_spare
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
+from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
-from hacore.node.config.directory import create
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import (

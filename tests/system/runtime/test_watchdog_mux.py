@@ -18,12 +18,14 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from hacore.linux import tasks
 from hacore.linux.clock import now_s
-from hacore.linux.own_process import SurvivingRecord, SystemdNotifier
+from hacore.linux.own_process import SurvivingRecord, own_command
+from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import BackgroundWriter
-from hacore.node.config.directory import TIMING_VARIABLE, create
+from hacore.node.config.directory import TIMING_VARIABLE
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.needs import needs_fuse
 from tests.support.other_user import needs_root
@@ -103,6 +105,15 @@ def start(tmp_path: Path) -> Iterator[Start]:
             return node
 
         yield start
+
+
+@needs_fuse
+def test_second_multiplexer_exits_and_leaves_the_socket_alone(start: Start) -> None:
+    node = start(LONG_HARDWARE_S)
+    command = own_command(node.directory, "daemon", "watchdog", "alpha")
+    second = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (second.returncode, "already running" in second.stderr) == (1, True)
+    node.open()
 
 
 @needs_fuse
@@ -310,7 +321,7 @@ def test_process_protections_are_applied_or_reported(start: Start) -> None:
 
 UNPRIVILEGED = """
 import os, resource
-from hacore.linux.own_process import protect_process
+from hacore.linux.priority import protect_process
 resource.setrlimit(resource.RLIMIT_RTPRIO, (0, 0))
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (2**20, 2**20))
 os.setresuid(65534, 65534, 65534)
@@ -404,41 +415,19 @@ def receive_lines(connection: socket.socket, within_s: float) -> list[str]:
     return lines
 
 
-@needs_fuse
-@pytest.mark.timed
-def test_systemd_is_notified_only_while_the_loop_runs(start: Start) -> None:
-    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as line:
-        line.bind(f"\0hacore-test-{os.getpid()}")
-        node = start(NOTIFY_SOCKET=f"@hacore-test-{os.getpid()}", WATCHDOG_USEC="2000000")
-        first = receive_lines(line, 1.5)
-        assert first[:2] == ["READY=1", "STATUS=The watchdog is closed."]
-        assert 2 <= first.count("WATCHDOG=1") <= 4
-        node.open()
-        assert "STATUS=The watchdog is armed." in receive_lines(line, 0.3)
-        node.process.send_signal(signal.SIGSTOP)
-        receive_lines(line, 0.3)
-        assert receive_lines(line, 1.0) == []
-
-
 def test_only_changes_are_sent_and_children_cannot_notify(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as line:
         line.bind(str(tmp_path / "notify"))
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        monkeypatch.setenv("WATCHDOG_USEC", "1000000")
-        monkeypatch.setenv("WATCHDOG_PID", str(os.getpid() + 1))
         systemd = SystemdNotifier()
-        assert not {"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"} & os.environ.keys()
-        systemd.notify(READY=1, STATUS="a")
-        systemd.notify(READY=1, STATUS="b")
-        systemd.notify(READY=1, STATUS="b")
-        systemd.feed_watchdog()
-        assert receive_lines(line, 0.1) == ["READY=1", "STATUS=a", "STATUS=b"], "and the watchdog is another process's"
+        assert "NOTIFY_SOCKET" not in os.environ
+        for status in "abb":
+            systemd.notify(status)
+        assert receive_lines(line, 0.1) == ["READY=1", "STATUS=a", "READY=1", "STATUS=b"]
         for number in range(1000):
-            systemd.notify(STATUS=number)  # never waits, even if systemd does not read
+            systemd.notify(str(number))  # never waits, even if systemd does not read
 
 
 def test_without_systemd_nothing_happens(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    systemd = SystemdNotifier()
-    systemd.notify(READY=1)
-    systemd.feed_watchdog()
+    SystemdNotifier().notify("ready")

@@ -158,7 +158,7 @@ def main() -> None:
 
 
 def make_cluster() -> None:
-    from hacore.node.config.directory import create  # noqa: PLC0415 - as above
+    from hacore.admin.machine.first_documents import create  # noqa: PLC0415 - as above
 
     create(CLUSTER, ["alpha"], TIMING)
     (CLUSTER / "hacore.toml").write_text('[watchdog]\ndevice = "auto"\n')

@@ -17,11 +17,12 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import RESOURCES, STATUS, Status, lrm_key, lrm_of, status_of
 from hacore.core.protocol.durations import PRESETS
 from hacore.core.protocol.requests import Committed
 from hacore.linux.clock import now_s
-from hacore.node.config.directory import create, read_documents
+from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from tests.support.clusters.process_cluster import hacore_command
 from tests.support.etcd.member import EtcdMember

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from hacore.node.config.directory import create
+from hacore.admin.machine.first_documents import create
 from model_check.checks.runner import TableSource
 from model_check.checks.safety import explore_config
 from model_check.models.configs import QUICK_CONFIGS

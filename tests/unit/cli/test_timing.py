@@ -3,8 +3,8 @@
 import pytest
 
 from hacore.admin.cli.output import field_docs
+from hacore.admin.machine.first_documents import TIMING_NAMES
 from hacore.core.protocol.durations import Timing
-from hacore.node.config.directory import TIMING_NAMES
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
 

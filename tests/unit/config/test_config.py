@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
-from hacore.node.config.directory import create, timing_of
+from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import (
     CONFIG_NAME,
     Config,

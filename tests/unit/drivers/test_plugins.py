@@ -13,6 +13,7 @@ from typing import TypeAlias
 import pytest
 
 from hacore.admin.api.machine_checks import check_service_types
+from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
 from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.service import Service, find_survivor, kill_service
@@ -27,7 +28,7 @@ from hacore.core.protocol.requests import (
     Start,
 )
 from hacore.linux.clock import now_s
-from hacore.node.config.directory import create, read_members
+from hacore.node.config.directory import read_members
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config
 from hacore.node.config.store_backends import STORE_ENGINES
 from hacore.node.runtime.service_killer import ServiceKiller

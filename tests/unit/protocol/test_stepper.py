@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.daemons.base import Stepper, TableStepper, build_machine
+from hacore.core.daemons.base import Stepper, build_machine
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table, TableError
+from hacore_lab.table_stepper import TableStepper
 from tests.model_check.truth_tables import fact_columns, satisfying_cases
 
 MAX_EXHAUSTIVE_FACTS = 10
@@ -62,7 +63,7 @@ def find_differences(table: Table, stepper: Stepper) -> Iterator[tuple[str, Valu
             stepper.state = state
             row = stepper.step([fact for fact, holds in facts.items() if holds])
             expected = table.find_row(state, facts.__getitem__)
-            if (row, stepper.state, tuple(stepper.pending_actions)) != (expected, expected.target, expected.do):
+            if (row, stepper.state) != (expected, expected.target):
                 yield state, facts
 
 
@@ -100,23 +101,15 @@ def test_steppers_follow_the_table_over_many_steps(table: Table, kind: type[Step
         true = data.draw(st.sets(st.sampled_from(facts))) if facts else set[Fact]()
         row = table.find_row(state, true.__contains__)
         assert stepper.step(sorted(true, key=str)) is row
-        assert tuple(stepper.pending_actions) == row.do
         state = row.target
         assert stepper.state == state
-
-
-def test_pending_actions_are_those_of_the_last_row_in_order() -> None:
-    stepper = Stepper(SMALL)
-    assert (stepper.state, stepper.pending_actions) == ("shut", [])
-    assert stepper.step([HOT]).id == "room.shut.open"
-    assert (stepper.state, stepper.pending_actions) == ("open", [NOTE, OPEN, NOTE])
 
 
 def test_final_state_has_no_step() -> None:
     stepper = Stepper(SMALL, "open")
     with pytest.raises(TableError, match="state open is final"):
         stepper.step([HOT])
-    assert (stepper.state, stepper.pending_actions) == ("open", [])
+    assert stepper.state == "open"
 
 
 def test_state_is_kept_if_a_fact_cannot_be_evaluated() -> None:
@@ -127,7 +120,7 @@ def test_state_is_kept_if_a_fact_cannot_be_evaluated() -> None:
     stepper = Stepper(SMALL)
     with pytest.raises(LookupError, match="HOT"):
         stepper.step(Unknown())
-    assert (stepper.state, stepper.pending_actions) == ("shut", [])
+    assert stepper.state == "shut"
 
 
 def test_state_of_another_table_is_refused() -> None:
@@ -138,7 +131,7 @@ def test_state_of_another_table_is_refused() -> None:
 def test_steppers_of_one_table_are_independent() -> None:
     one, other = Stepper(SMALL), Stepper(SMALL)
     one.step([HOT])
-    assert (one.state, other.state, other.pending_actions) == ("open", "shut", [])
+    assert (one.state, other.state) == ("open", "shut")
 
 
 @pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)

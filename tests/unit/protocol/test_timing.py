@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import Timing, TimingError, start_pause_s
-from hacore.node.config.directory import check_timing_names, timing_of
+from hacore.node.config.directory import timing_of
 
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""

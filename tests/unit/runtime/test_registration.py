@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import dump
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
-from hacore.node.config.directory import create
 from hacore.node.config.machine import open_store
 from hacore.node.runtime.joining import NodeStore, identify_machine, try_to_register
 from hacore.node.stores import Store

@@ -4,10 +4,11 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.node.config.directory import create, read_documents
+from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
 from hacore.node.stores import Store, StoreError

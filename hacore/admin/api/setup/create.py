@@ -34,11 +34,12 @@ from hacore.admin.machine.etcd_setup import (
     list_users,
     set_up_users,
 )
+from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.directory import check_timing_names, read_members, timing_of
+from hacore.node.config.directory import read_members, timing_of
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.fence_agents import PowerError, query_status

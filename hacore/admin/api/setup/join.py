@@ -27,11 +27,11 @@ from hacore.admin.machine.credentials import (
     install_authority,
 )
 from hacore.admin.machine.etcd_setup import check_etcd_unused, has_etcd_authority_of
+from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_witness_config, write_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.directory import POLL_INTERVAL_S
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.etcd_member import (
     CLIENT_PORT,

@@ -16,11 +16,11 @@ from pathlib import Path
 from hacore.admin.api.setup import START_TIMEOUT_S, Report, Setup, check_system, start_daemons, summarise
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.machine.etcd_setup import is_listening
+from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.linux.peer_socket import find_addresses
 from hacore.linux.systemd_units import control_unit, reload_units
-from hacore.node.config.directory import POLL_INTERVAL_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.runtime import etcd_member
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers

@@ -1,0 +1,58 @@
+"""Creates a cluster: checks its first settings, and writes them to an empty store."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+from hacore.core.documents.schema import MEMBERS, SETTINGS, Settings, check_node, dump
+from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.linux.clock import now_s
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S, timing_of
+from hacore.node.config.machine import load_config
+from hacore.node.history.history_store import record_change
+from hacore.node.stores import StoreError
+
+POLL_INTERVAL_S = 0.2
+
+
+TIMING_NAMES = tuple(field.name for field in fields(Timing) if field.init)
+
+
+def check_timing_names(names: Iterable[str]) -> None:
+    """Raise TimingError if an operator gives a timing setting that does not exist."""
+    for name in names:
+        if name not in TIMING_NAMES:
+            raise TimingError(f"unknown timing setting '{name}'; known settings: {', '.join(TIMING_NAMES)}")
+
+
+def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], store_timeout_s: float = 0.0) -> bool:
+    """Create a cluster in the store that ``directory`` configures; False if there is one already.
+
+    The first documents are written in one transaction. A store on this machine is created if it does not exist. If the
+    store does not answer, this retries for ``store_timeout_s``, because etcd may still be starting.
+
+    Raises TimingError, InvalidNameError, ConfigError or StoreError.
+    """
+    backend = load_config(directory).store
+    settings = Settings(timing={**backend.timing, **timing})
+    check_timing_names(timing)
+    timing_of(settings)
+    for node in nodes:
+        check_node(node)
+    backend.make(directory)
+    with closing(backend.open(directory, OPERATOR_TIMEOUT_S)) as store:
+        give_up_s = now_s() + store_timeout_s
+        while now_s() < give_up_s and isinstance(store.read((MEMBERS,)), Unavailable):
+            time.sleep(POLL_INTERVAL_S)
+        answer = store.transact({MEMBERS: 0}, first := {MEMBERS: list(nodes), SETTINGS: dump(settings)})
+        if isinstance(answer, Committed):
+            record_change(store, Snapshot({}, 0), first, answer.revision)
+    if isinstance(answer, Unavailable):
+        raise StoreError(f"cannot create a cluster in the store of {directory}: {answer.reason}; try again")
+    return isinstance(answer, Committed)
