@@ -39,7 +39,7 @@ except LocalClusterError as problem:
 INIT_SOURCE = """
 import os, signal, subprocess, sys, time
 from pathlib import Path
-from hacore.linux.procfs import kill_descendants
+from hacore_lab.local.process_kills import kill_descendants
 from hacore_lab.local.emulated_watchdog import EmulatedWatchdogClient
 
 home = Path(os.environ["HACORE_NODE"])

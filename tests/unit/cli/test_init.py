@@ -6,10 +6,12 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
+from hacore.admin.machine.credentials import create_credentials, extract_root_password
 from hacore.admin.machine.template import format_config, write_config
 from hacore.core.errors import HacoreError
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.etcd_member import read_root_password
 from hacore.proxmox.backend import PmxcfsBackend
 from hacore_lab.local.sqlite import SqliteBackend
 
@@ -69,3 +71,8 @@ def test_existing_file_is_not_changed(tmp_path: Path) -> None:
 def test_invalid_configuration_is_not_written(tmp_path: Path, words: tuple[str, ...]) -> None:
     assert run_hacore(tmp_path, "init", *words).exit_code == 1
     assert not (tmp_path / CONFIG_NAME).exists()
+
+
+def test_archive_of_an_invitation_has_the_password_of_root(tmp_path: Path) -> None:
+    archive = create_credentials(tmp_path, {"beta": ["10.0.0.2"]}, with_authority=True).read_archive("beta")
+    assert extract_root_password(archive) == read_root_password(tmp_path)
