@@ -138,7 +138,7 @@ pages: setup ## Generate the reference and the other pages that are derived from
 	@$(BIN)/python -m tools.pages.pve_deviations
 
 docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes
-	@$(BIN)/hacore protocol coverage --write
+	@$(BIN)/python -m tools.pages.coverage
 	@$(BIN)/sphinx-build -q -W --keep-going -c docs . build/docs
 	@echo build/docs/README.html
 

@@ -36,8 +36,8 @@ from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import advance
-from model_check.pve_rows.pve_tables import pve_timing
 from tests.pve.pve_simulator import PveSimulator
+from tests.pve.pve_variant import pve_timing
 
 NODES, SERVICES = 3, 6
 BOOT_S = 120.0

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import gc
-import json
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
-from dataclasses import asdict, replace
-from difflib import get_close_matches
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from textwrap import shorten
 from time import perf_counter
 from typing import TYPE_CHECKING
 
@@ -20,10 +16,9 @@ import click
 
 from hacore.admin.cli.options import json_option, needs_extra
 from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, progress_bar
-from hacore.core.protocol.catalog import TABLES, declared_names, export
+from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
 from hacore_lab.cli.lab_options import no_cache_option, tables_option
-from model_check.report.symbol_lookup import find_places
 
 if TYPE_CHECKING:
     from model_check.checks.runner import Job
@@ -51,7 +46,7 @@ Checks that have passed are cached, by a hash of the tables, of hacore's files, 
 a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
 
 --tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore tables
---json`. To change a guard there, edit its `text` and delete its `tree`. hacore's tables are used where FILE has none.
+--json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none.
 
 --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
 printed by `hacore tables --json` of the old version, and the others run the current tables, in every order. Each step
@@ -140,10 +135,7 @@ def check(
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
-        from hacore_lab.sim.coverage import seed_runs, simulated_coverage
-
-        simulated = None if path or before else simulated_coverage(seed_runs(range(3))).rows
-        html.write_text(as_html(done, about, tables(), simulated), encoding="utf8")
+        html.write_text(as_html(done, about, tables()), encoding="utf8")
     if github:
         click.echo("\n".join(formats.as_github(done)))
     raise SystemExit(int(worst_verdict(done)))
@@ -156,35 +148,6 @@ def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
         if group not in known:  # otherwise a CI job would pass although it has checked nothing
             raise click.BadParameter(f"this run has no check '{group}', only {', '.join(known)}", param_hint="--only")
     return [job for job in jobs if not groups or job.group in groups]
-
-
-COVERAGE_PAGE = Path("docs/generated/coverage.md")
-
-
-@click.command(short_help="Show which parts of the tables occur in runs.")
-@click.option("--write", is_flag=True, help=f"Write {COVERAGE_PAGE} instead.")
-@needs_extra("check")
-def coverage(*, write: bool) -> None:
-    """Show which parts of the tables occur in runs: rows, values of facts, and pairs of consecutive rows.
-
-    The runs are seeds of `hacore sim faults`, small clusters with selected kinds of faults, one `hacore local demo`,
-    and in a checkout some scenarios of the tests. This takes about two minutes.
-    """
-    from hacore_lab.local.demo import TIMING, Demo
-    from hacore_lab.sim.coverage import Coverage, coverage_page, measure_simulated
-    from hacore_lab.trace_check.reader import read_traces
-    from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
-
-    real = Coverage()
-    with TemporaryDirectory(prefix="hacore-demo-") as directory:
-        Demo(Path(directory), TIMING, lambda _: None).run()
-        real.add(read_traces([Path(directory)]))
-    text = coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS)
-    if write:
-        COVERAGE_PAGE.parent.mkdir(parents=True, exist_ok=True)
-        COVERAGE_PAGE.write_text(text)
-    else:
-        click.echo(text, nl=False)
 
 
 DIAGRAM_HELP = """Draw the tables that the daemons run.
@@ -210,17 +173,16 @@ UP_TO_DATE = "all files are up to date"
 
 @click.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
 @click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
-@json_option
-def diagram(check: bool, as_json: bool) -> None:
+def diagram(check: bool) -> None:
     with needs_extra("diagrams"):
         from hacore_lab.diagrams.render import generate, stale_files
     if check:
         stale = stale_files(TABLES.values(), DIAGRAMS)
         verdict = f"{DIAGRAMS} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
-        click.echo(json.dumps({"stale": stale}) if as_json else "\n".join([*stale, verdict]))
+        click.echo("\n".join([*stale, verdict]))
         raise SystemExit(1 if stale else 0)
     changed = [str(path) for path in generate(TABLES.values(), DIAGRAMS)]
-    click.echo(json.dumps({"changed": changed}) if as_json else "\n".join(changed) or UP_TO_DATE)
+    click.echo("\n".join(changed) or UP_TO_DATE)
 
 
 MUTANTS_HELP = """\
@@ -244,16 +206,15 @@ Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exi
 
 @click.command(help=MUTANTS_HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
 @click.option("--row", metavar="ROW", help="Test all mutants of this row, and show the runs that kill them.")
-@json_option
 @needs_extra("check")
-def mutants(*, row: str | None, as_json: bool) -> None:
+def mutants(row: str | None) -> None:
     if row:
-        _try_row(row, as_json)
+        _try_row(row)
     else:
-        _check_required(as_json)
+        _check_required()
 
 
-def _try_row(row: str, as_json: bool) -> None:
+def _try_row(row: str) -> None:
     from model_check.mutants.configs import CONFIGS
     from model_check.mutants.operators import builtin_mutants
     from model_check.mutants.runner import try_mutants
@@ -261,20 +222,15 @@ def _try_row(row: str, as_json: bool) -> None:
     chosen = [mutant for mutant in builtin_mutants().values() if mutant.row == row]
     if not chosen:
         raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore tables`", param_hint="--row")
-    results = []
     with progress_bar() as advance:
         for result in try_mutants(chosen, CONFIGS, advance):
-            results.append(result)
-            if not as_json:
-                print_above_bar(str(result))
-                for step in result.steps:
-                    changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
-                    click.echo(f"  {step.number:3} {step.name}  {changes}")
-    if as_json:
-        print_json([*map(asdict, results)])
+            print_above_bar(str(result))
+            for step in result.steps:
+                changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
+                click.echo(f"  {step.number:3} {step.name}  {changes}")
 
 
-def _check_required(as_json: bool) -> None:
+def _check_required() -> None:
     from model_check.mutants.required import REQUIRED_KILLS
     from model_check.mutants.runner import check_required
 
@@ -282,10 +238,7 @@ def _check_required(as_json: bool) -> None:
     with progress_bar() as advance:
         for result in check_required(REQUIRED_KILLS, advance):
             results.append(result)
-            if not as_json:
-                print_above_bar(str(result))
-    if as_json:
-        print_json([*map(asdict, results)])
+            print_above_bar(str(result))
     if failed := [result.mutant for result in results if not result.is_killed]:
         row, _, _ = failed[0].partition(":")
         raise click.ClickException(
@@ -343,12 +296,12 @@ def prove(
     no_cache: bool,
     as_json: bool,
 ) -> None:
-    if smtlib and why is not None:
-        raise click.UsageError("--why has no obligations to export; leave out --smtlib")
+    if why is not None and (smtlib or as_json):
+        raise click.UsageError("--why has no obligations to export; leave out --smtlib and --json")
     if smtlib and any(smtlib.glob("*")):
         raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
     if why is not None:
-        raise SystemExit(_explain(why, as_json))
+        raise SystemExit(_explain(why))
     raise SystemExit(_prove(rows, timeout_s, smtlib, quiet=quiet, no_cache=no_cache, as_json=as_json))
 
 
@@ -387,9 +340,8 @@ def _prove(
     return int(summary.verdict)
 
 
-def _explain(name: str, as_json: bool) -> int:
+def _explain(name: str) -> int:
     from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
-    from model_check.proof.timing_conditions import as_json as explanation_to_json
     from model_check.proof.timing_conditions import explain, render
     from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
     from model_check.report.outcome import Verdict
@@ -399,36 +351,29 @@ def _explain(name: str, as_json: bool) -> int:
         protocol for protocol in protocols if not name or protocol.name == name or protocol.name.startswith(f"{name}.")
     ]
     if not chosen and name in SUBSTITUTIONS_BY_NAME:
-        return _explain_deviation(name, as_json)
+        return _explain_deviation(name)
     if not chosen:
         names = ", ".join(protocol.name for protocol in protocols)
         raise click.BadParameter(f"no weakened protocol is called '{name}', only {names}", param_hint="--why")
     found = []
     for protocol in chosen:
-        found.append(explain(protocol, with_example=bool(name) or as_json))
-        if not as_json:
-            click.echo(f"{render(found[-1])}\n")
-    if as_json:
-        print_json([explanation_to_json(explanation) for explanation in found])
-    elif not name:
+        found.append(explain(protocol, with_example=bool(name)))
+        click.echo(f"{render(found[-1])}\n")
+    if not name:
         click.echo(
             "Add a name to --why for an example run. hacore's own protocol has no such run: hacore protocol prove."
         )
     return int(Verdict.PASSED if all(explanation.is_expected for explanation in found) else Verdict.BROKEN)
 
 
-def _explain_deviation(name: str, as_json: bool) -> int:
+def _explain_deviation(name: str) -> int:
     """Show what would follow if hacore did one thing like Proxmox VE HA."""
     from model_check.checks.pve_deviations import check_deviation
-    from model_check.report.formats import as_json as checks_to_json
     from model_check.report.formats import format_check, format_problem, format_violations
 
     found = check_deviation(name)
-    if as_json:
-        print_json(checks_to_json([found]))
-    else:
-        click.echo(f"{format_check(found)}\n  {found.sentence}")
-        click.echo(format_problem(found) or "\n".join(format_violations(found)))
+    click.echo(f"{format_check(found)}\n  {found.sentence}")
+    click.echo(format_problem(found) or "\n".join(format_violations(found)))
     return int(found.verdict)
 
 
@@ -444,7 +389,7 @@ def protocol() -> None:
     """
 
 
-for _command in (diagram, check, prove, mutants, coverage):
+for _command in (diagram, check, prove, mutants):
     protocol.add_command(_command)
 
 
@@ -457,23 +402,14 @@ the daemon's round.
 \b
 Examples:
   hacore tables service              what the master does with a service
-  hacore tables --where RELEASABLE   find the code behind a name that a trace or `hacore why` prints
-  hacore tables --json > tables.json all tables for other programs, with the guards as trees
+  hacore tables --json > tables.json all tables, for other programs or for `protocol check --tables`
 """
 
 
 @click.command(help=TABLES_HELP, short_help="Show the protocol's states, facts and actions.")
 @click.argument("name", required=False)
-@click.option(
-    "--where", "fact_or_action", metavar="FACT", help="Show where a fact or action is declared, computed and modelled."
-)
 @json_option
-def tables(name: str | None, fact_or_action: str | None, as_json: bool) -> None:
-    if fact_or_action is not None:
-        if name is not None:
-            raise click.UsageError("--where searches all tables; leave out NAME")
-        _print_places(fact_or_action, as_json)
-        return
+def tables(name: str | None, as_json: bool) -> None:
     if name is not None and name not in TABLES:
         raise click.BadParameter(f"there is no table '{name}'; existing tables: {', '.join(TABLES)}", param_hint="NAME")
     if as_json:
@@ -482,18 +418,6 @@ def tables(name: str | None, fact_or_action: str | None, as_json: bool) -> None:
     shown = [TABLES[name]] if name else TABLES.values()
     for table in shown:
         click.echo("\n".join(format_table(table)))
-
-
-def _print_places(name: str, as_json: bool) -> None:
-    names = {each.name: each for each in declared_names()}
-    if name not in names:
-        similar = ", ".join(get_close_matches(name.upper(), names))
-        hint = f"similar names: {similar}" if similar else "`hacore tables` lists them all"
-        raise click.BadParameter(f"there is no fact or action '{name}'; {hint}", param_hint="--where")
-    places, sentence = find_places(names[name]), names[name].sentence
-    rows = ((f"{place.path}:{place.line}", place.role, shorten(place.text, 100)) for place in places)
-    answer = {"name": name, "sentence": sentence, "places": [asdict(place) for place in places]}
-    print_answer(answer, [f"{name}: {sentence}", *format_columns(rows)], as_json)
 
 
 def format_table(table: Table) -> Iterator[str]:

@@ -6,12 +6,10 @@ import ast
 import json
 import runpy
 from collections.abc import Mapping
-from functools import reduce
-from operator import and_, or_
 from pathlib import Path
 from typing import Any
 
-from hacore.core.protocol.catalog import TABLES, declared_names, guard_to_dict
+from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 
 GUARD_SYNTAX = "write names of facts with & | ~ and parentheses, or 'always'"
@@ -126,30 +124,14 @@ def _parse_row(data: Mapping[str, Any], facts: Mapping[str, Fact], actions: Mapp
 
 
 def _parse_guard(data: Mapping[str, Any], facts: Mapping[str, Fact], where: str) -> Guard:
-    """Read a guard from its ``text``, its ``tree``, or both. They must agree: an edit of only one would be ignored."""
-    try:
-        guards = [
-            parse(data[key], facts) for key, parse in (("text", _parse_text), ("tree", _parse_tree)) if key in data
-        ]
-    except ValueError as error:
-        raise TableFileError(f"{where}: {error}") from None
-    if not guards:
-        raise TableFileError(f"{where}: its guard has neither 'text' nor 'tree'")
-    if guard_to_dict(guards[0]) != guard_to_dict(guards[-1]):
-        text, tree = guards
-        raise TableFileError(
-            f"{where}: 'text' and 'tree' of its guard differ ({text}; {tree}); "
-            "delete 'tree' if the text is right, or 'text' if the tree is"
-        )
-    return guards[0]
-
-
-def _parse_text(text: str, facts: Mapping[str, Fact]) -> Guard:
     """Parse a guard as ``str(guard)`` writes it. Python's grammar has the same operators, with the same precedence."""
+    text = data["text"]
     try:
         return _convert_syntax(ast.parse(text.strip(), mode="eval").body, facts)
     except SyntaxError:
-        raise ValueError(f"cannot parse the guard '{text}'; {GUARD_SYNTAX}") from None
+        raise TableFileError(f"{where}: cannot parse the guard '{text}'; {GUARD_SYNTAX}") from None
+    except ValueError as error:
+        raise TableFileError(f"{where}: {error}") from None
 
 
 def _convert_syntax(node: ast.expr, facts: Mapping[str, Fact]) -> Guard:
@@ -157,7 +139,9 @@ def _convert_syntax(node: ast.expr, facts: Mapping[str, Fact]) -> Guard:
         case ast.Name(id="always"):
             return ALWAYS
         case ast.Name(id=name):
-            return _find_fact(name, facts)
+            if name not in facts:
+                raise ValueError(f"unknown fact {name}")
+            return facts[name]
         case ast.UnaryOp(op=ast.Invert(), operand=inner):
             return ~_convert_syntax(inner, facts)
         case ast.BinOp(left=left, op=ast.BitAnd(), right=right):
@@ -165,25 +149,3 @@ def _convert_syntax(node: ast.expr, facts: Mapping[str, Fact]) -> Guard:
         case ast.BinOp(left=left, op=ast.BitOr(), right=right):
             return _convert_syntax(left, facts) | _convert_syntax(right, facts)
     raise ValueError(f"cannot use '{ast.unparse(node)}' in a guard; {GUARD_SYNTAX}")
-
-
-def _parse_tree(tree: Mapping[str, Any], facts: Mapping[str, Fact]) -> Guard:
-    """Parse a guard as :func:`hacore.core.protocol.catalog.guard_to_dict` writes it."""
-    match tree:
-        case {"fact": str(name)}:
-            return _find_fact(name, facts)
-        case {"not": inner}:
-            return ~_parse_tree(inner, facts)
-        case {"and": []}:
-            return ALWAYS
-        case {"and": [*parts]}:
-            return reduce(and_, (_parse_tree(part, facts) for part in parts))
-        case {"or": [_, *_] as parts}:
-            return reduce(or_, (_parse_tree(part, facts) for part in parts))
-    raise ValueError(f"cannot parse the guard's 'tree' at {json.dumps(tree)}")
-
-
-def _find_fact(name: str, facts: Mapping[str, Fact]) -> Fact:
-    if name not in facts:
-        raise ValueError(f"unknown fact {name}")
-    return facts[name]

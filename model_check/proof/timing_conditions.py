@@ -275,28 +275,3 @@ def _format_step(step: TimedStep) -> str:
         f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items() if name.split("[")[0] in SHOWN_FIELDS
     )
     return f"    t={format_seconds(step.at_s):>6}  {step.line:<55} {', '.join(changes)}".rstrip()
-
-
-def as_json(explanation: Explanation) -> dict[str, object]:
-    """Return the explanation as JSON data, with all changes of the example. Times are in seconds."""
-    protocol, example = explanation.protocol, explanation.example
-    return {
-        "name": protocol.name,
-        "sentence": protocol.sentence,
-        "safeguard": protocol.safeguard,
-        "tables": sorted(protocol.tables),
-        "condition": explanation.condition,
-        "expected": explanation.is_expected,
-        "condition_if_safe": explanation.condition_if_safe,
-        "on_own_tables": explanation.on_own_tables,
-        "script": list(protocol.script),
-        "durations": {name: float(length) for name, length in example.durations.items()} if example else {},
-        "steps": [
-            {
-                "at_s": float(step.at_s),
-                "action": step.line,
-                "changes": {name: list(both) for name, both in step.changes.items()},
-            }
-            for step in (example.steps if example else ())
-        ],
-    }

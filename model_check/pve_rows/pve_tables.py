@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.table import ALWAYS, Action, Guard, Row, State
 from hacore.core.protocol.tables import (
     GRANTED,
@@ -31,7 +29,6 @@ from model_check.pve_rows.substitution import (
     RESTART_OFFLINE_TIMERS,
     STOP_UNTRIED,
     Substitution,
-    apply_substitutions,
     with_late_quit,
     without_store_checks,
 )
@@ -730,27 +727,3 @@ SUBSTITUTIONS = (*LRM_SUBSTITUTIONS, *WORKER_SUBSTITUTIONS, *MANAGER_SUBSTITUTIO
 """Everything that Proxmox VE HA does differently."""
 
 SUBSTITUTIONS_BY_NAME = {substitution.name: substitution for substitution in SUBSTITUTIONS}
-
-PVE_TABLES = apply_substitutions(TABLES, *SUBSTITUTIONS)
-"""All tables of the variant, by name."""
-
-
-def pve_timing(loop_s: float) -> Timing:
-    """The durations of Proxmox VE HA, for rounds of ``loop_s``.
-
-    Its watchdog resets the node at once. Its deadlines count from the keep-alive, not from the sending of the renewal;
-    that is harmless here, because its locks expire only after 120 s.
-    """
-    return Timing(
-        round_s=loop_s,
-        call_timeout_s=0.01,
-        hardware_s=0.01,
-        margin_s=0.0,
-        drift=0.0,
-        monitor_s=1.0,
-        watchdog_s=60.0,
-        lock_ttl_s=121.0,
-        offline_s=loop_s + 1,
-        offline_delay_s=60.0,
-        failback_delay_s=0.0,
-    )

@@ -93,9 +93,6 @@ RESTART_OFFLINE_TIMERS = Action(
     "RESTART_OFFLINE_TIMERS", Scope.LOCAL, "Nodes that are not online count as last seen just now."
 )
 
-PVE_STATE_NAMES = {"standby": "slave"}
-"""States with another name in Proxmox VE HA. Scenarios, and the events compared with them, use its names."""
-
 
 RowReplacements: TypeAlias = Mapping[str, Row | tuple[Row, ...]]
 """Ids of rows, and the rows that replace them; () removes a row."""

@@ -61,8 +61,6 @@ def compare_with_tlc(
     exploration: HasCounts,
     *,
     chosen: Mapping[str, object] | None = None,
-    heap: str = "1g",
-    timeout_s: float | None = None,
     short_run: bool = False,
 ) -> CrossCheck:
     """Enumerate the model with TLC, too.
@@ -75,9 +73,7 @@ def compare_with_tlc(
     with TemporaryDirectory() as folder:
         spec = Path(folder) / f"{MODULE_NAME}.tla"
         spec.write_text(module_writer.module_text(model, MODULE_NAME, ground))
-        answer = tlc.run_tlc(
-            spec, settings, workers=1, deadlock=False, heap=heap, timeout_s=timeout_s, short_run=short_run
-        )
+        answer = tlc.run_tlc(spec, settings, workers=1, deadlock=False, short_run=short_run)
     if answer.verdict is not tlc.TlcVerdict.OK:
         raise tlc.TlcError(f"TLC stopped: {answer.violated_property} does not hold in {answer.trace[-1].state}")
     return CrossCheck(

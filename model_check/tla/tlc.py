@@ -37,12 +37,9 @@ ACTION_PROPERTY_BROKEN = 2112
 DEADLOCK = 2114
 TEMPORAL_PROPERTY_BROKEN = 2116
 STATE = 2217
-STUTTERING = 2218
-BACK_TO_STATE = 2122
 DEPTH = 2194
 COUNTS = 2199
 PROGRESS = 2200
-ACTION_TAKEN = 2772
 
 
 class TlcError(RuntimeError):
@@ -72,7 +69,6 @@ class TlcStep(NamedTuple):
 class TlcResult:
     """Result of a run of TLC."""
 
-    exit_code: int
     verdict: TlcVerdict
     violated_property: str
     """The violated property, or "". TLC does not name a violated temporal property, so all are listed."""
@@ -83,10 +79,6 @@ class TlcResult:
     seconds: float
     trace: Sequence[TlcStep]
     """The counterexample, if there is one."""
-    loop_start: int | None
-    """For an infinite counterexample: the index of the step to which it returns after the last one."""
-    action_counts: Mapping[str, int]
-    """How often each action was taken, if ``coverage`` was requested."""
     text: str = field(repr=False)
     """The complete output of TLC."""
 
@@ -97,20 +89,18 @@ def run_tlc(
     *,
     workers: int = 2,
     deadlock: bool = True,
-    coverage: bool = False,
     heap: str = "1g",
-    timeout_s: float | None = None,
     short_run: bool = False,
 ) -> TlcResult:
     """Check the module in the file ``spec`` with a configuration, given as a file or as text.
 
     Modules that it extends are searched for in the same directory. ``deadlock``: whether a state
-    without a successor is an error. ``coverage``: count how often each action is taken. ``short_run``: for runs of a
+    without a successor is an error. ``short_run``: for runs of a
     few seconds; Java then compiles less thoroughly. A comment ``Options: ...`` in the configuration adds options for
     TLC's command line, such as those of a simulation. Raises :class:`TlcError`.
     """
     settings = config.read_text() if isinstance(config, Path) else config
-    options = [*([] if deadlock else ["-deadlock"]), *(["-coverage", "1"] if coverage else [])]
+    options = [] if deadlock else ["-deadlock"]
     options += " ".join(OPTIONS_PATTERN.findall(settings)).split()
     with TemporaryDirectory(prefix="tlc-") as name:
         own = Path(name)
@@ -124,7 +114,7 @@ def run_tlc(
             *("-config", f"{spec.stem}.cfg", spec.name),
         ]
         began_s = monotonic()
-        exit_code, text = _run_process(command, own, timeout_s)
+        exit_code, text = _run_process(command, own)
     return _parse_output(exit_code, text, monotonic() - began_s, settings)
 
 
@@ -160,12 +150,11 @@ def find_jar() -> Path:
     return found
 
 
-def _run_process(command: Sequence[str], directory: Path, timeout_s: float | None) -> tuple[int, str]:
+def _run_process(command: Sequence[str], directory: Path) -> tuple[int, str]:
     try:
         done = subprocess.run(
             command,
             cwd=directory,
-            timeout=timeout_s,
             check=False,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -173,8 +162,6 @@ def _run_process(command: Sequence[str], directory: Path, timeout_s: float | Non
             text=True,
             errors="replace",
         )
-    except subprocess.TimeoutExpired:
-        raise TlcError(f"TLC did not finish within {timeout_s:g} s") from None
     except OSError as error:
         raise TlcError(f"cannot run {command[0]}: {error.strerror}") from None
     return done.returncode, done.stdout
@@ -201,18 +188,14 @@ def _parse_output(exit_code: int, text: str, seconds: float, settings: str) -> T
     if exit_code != 0 and verdict is TlcVerdict.OK:
         raise TlcError(_error_text(messages, text))
     generated, distinct, *_ = [*_last_numbers(messages, COUNTS), 0, 0]
-    trace = list(_parse_trace(messages))
     return TlcResult(
-        exit_code,
         verdict,
         violated,
         distinct,
         generated,
         depth=[*_last_numbers(messages, DEPTH), *_last_numbers(messages, PROGRESS), 0][0],
         seconds=seconds,
-        trace=trace,
-        loop_start=_parse_loop_start(messages, len(trace)),
-        action_counts=dict(_parse_action_counts(messages)),
+        trace=list(_parse_trace(messages)),
         text=text,
     )
 
@@ -273,19 +256,3 @@ def _parse_state(text: str) -> dict[str, str]:
         more = line[begun.end() :] if begun else line
         values[name] = f"{values.get(name, '')} {more.strip()}".strip()
     return values
-
-
-def _parse_loop_start(messages: Iterable[_Message], steps: int) -> int | None:
-    for code, _, body in messages:
-        if code == STUTTERING:
-            return steps - 1
-        if code == BACK_TO_STATE:
-            return int(body.partition(":")[0]) - 1
-    return None
-
-
-def _parse_action_counts(messages: Iterable[_Message]) -> Iterator[tuple[str, int]]:
-    for code, _, body in messages:
-        named = ACTION_PATTERN.match(body)
-        if code == ACTION_TAKEN and named:
-            yield named[1], int(body.rpartition(":")[2])

@@ -116,13 +116,8 @@ def test_lint_findings_fail_the_check() -> None:
 # --------------------------------------------------------------------------------------------- tables of one's own
 
 
-@pytest.mark.parametrize("missing", ["", "tree", "text"])
-def test_exported_tables_are_loaded_unchanged(tmp_path: Path, missing: str) -> None:
-    """Also if each guard has only its ``text``, or only its ``tree``."""
-    exported = json.loads(json.dumps({name: export(table) for name, table in TABLES.items()}))
-    for table in exported.values():
-        for guard in (*table["assumptions"], *(row["guard"] for row in table["rows"])):
-            guard.pop(missing, None)
+def test_exported_tables_are_loaded_unchanged(tmp_path: Path) -> None:
+    exported = {name: export(table) for name, table in TABLES.items()}
     file = tmp_path / "tables.json"
     file.write_text(json.dumps(exported))
     for name, table in load_tables(file).items():
@@ -169,17 +164,11 @@ def write_with_guard(directory: Path, guard: object) -> Path:
 @pytest.mark.parametrize(
     ("guard", "message"),
     [
-        (
-            {"text": "~FENCED", "tree": {"fact": "FENCED"}},
-            r"row service\.fence\.fenced: 'text' and 'tree' of its guard differ \(~FENCED; FENCED\); delete 'tree'",
-        ),
         ({"text": "FENCED and NODE_LOST"}, "row service.fence.fenced: cannot use 'FENCED and NODE_LOST' in a guard"),
         ({"text": "FENCED &"}, "row service.fence.fenced: cannot parse the guard 'FENCED &'; write names of facts"),
         ({"text": "FENCE"}, "row service.fence.fenced: unknown fact FENCE"),
-        ({"tree": {"fact": "FENCE"}}, "row service.fence.fenced: unknown fact FENCE"),
         ({"text": "ACCEPTED"}, "ACCEPTED is a fact of the table lrm, not of service"),
-        ({"tree": {"or": []}}, "row service.fence.fenced: cannot parse the guard's 'tree'"),
-        ({"fact": "FENCED"}, "row service.fence.fenced: its guard has neither 'text' nor 'tree'"),
+        ({"fact": "FENCED"}, r"is not an export of tables: KeyError\('text'\)"),
     ],
 )
 def test_unclear_guard_is_refused_with_its_row(tmp_path: Path, guard: object, message: str) -> None:

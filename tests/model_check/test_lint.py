@@ -15,9 +15,9 @@ from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 from model_check.checks.runner import lint_tables
 from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
-from model_check.pve_rows.pve_tables import PVE_TABLES
 from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
+from tests.pve.pve_variant import PVE_TABLES
 
 FACTS = A, B, C, D = tuple(Fact(name, FactSource.LOCAL, f"{name} is the case.") for name in "ABCD")
 ALL_ROWS = (1 << 16) - 1

@@ -7,7 +7,6 @@ import re
 from dataclasses import replace
 from html.parser import HTMLParser
 from pathlib import Path
-from typing import Any
 from xml.etree.ElementTree import fromstring
 
 import pytest
@@ -95,13 +94,6 @@ class Page(HTMLParser):
 
     def having(self, attribute: str) -> list[str]:
         return [attrs[attribute] for _, attrs in self.elements if attribute in attrs]
-
-    def steps(self) -> list[dict[str, Any]]:
-        return [frame for text in self.having("data-playback") for frame in json.loads(text)["frames"]]
-
-    def drawings(self) -> dict[str, Page]:
-        (text,) = re.findall(r"const drawings = (.*);", self.source)
-        return {name: Page(svg) for name, svg in json.loads(text).items()}
 
 
 # ------------------------------------------------------------------------------------------------------------ text
@@ -326,37 +318,6 @@ def test_summary_counts_failed_checks(page: Page) -> None:
     assert not Page(as_html([GOOD])).having("id")
 
 
-def test_page_has_exactly_the_diagrams_of_its_steps(page: Page) -> None:
-    drawings = page.drawings()
-    assert drawings.keys() == {frame["diagram"] for frame in page.steps()}
-    _, _, *by_rows = page.steps()[: len(STEPS)]
-    for frame in by_rows:
-        drawing = drawings[frame["diagram"]]
-        assert set(frame["entered"]) & set(drawing.having("data-state"))
-        assert " ".join(drawing.having("data-rows")).split().count(frame["rows"][0]) >= 2, "as an edge and as a label"
-
-
-def test_each_step_shows_the_machines_that_changed(page: Page) -> None:
-    asked, crash, write, leave, *_ = page.steps()
-    assert asked["diagram"] == crash["diagram"] == "lrm.wait_for_agent_lock"
-    assert {machine["name"]: (machine["table"], machine["state"]) for machine in asked["changed"]} == {
-        "crm[0]": ("crm", "master.writing"),
-        "lrm[0]": ("lrm", "active.working"),
-        "lrm[1]": ("lrm", "active"),
-        "state[0]": ("service", "started"),
-    }
-    assert [(machine["name"], machine["state"]) for machine in crash["changed"]] == [("lrm[1]", "wait_for_agent_lock")]
-    assert write["rows"] == ["crm.master.write", "service.started.lost"]
-    assert sorted(write["entered"]) == ["crm/master.write_answered", "service/fence"]
-    assert (write["diagram"], leave["diagram"]) == ("crm.master", "lrm.active")
-
-
-def test_row_without_change_of_state_highlights_its_state(page: Page) -> None:
-    (stay,) = (frame for frame in page.steps() if frame["rows"] == ["service.fence.wait"])
-    assert (stay["diagram"], stay["entered"], stay["changed"]) == ("service.fence", ["service/fence"], [])
-    assert stay["label"] == "2 ↻"
-
-
 def test_coverage_is_summed_over_all_checks(page: Page) -> None:
     assert f"2 of {len(TABLES['lrm'].rows)} rows fired" in page.text
     assert re.search(r"lrm\.wait\.take_lock \S+ \S+\s+7 2", page.text)
@@ -367,12 +328,6 @@ def test_coverage_is_summed_over_all_checks(page: Page) -> None:
     assert "<h2>Rows</h2>" not in as_html([BROKEN])
 
 
-def test_counterexamples_are_shown_without_graphviz(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("shutil.which", lambda *_, **__: None)
-    page = Page(as_html([BAD]))
-    assert (len(page.steps()), page.drawings()) == (len(STEPS), {})
-
-
 def test_custom_tables_are_shown() -> None:
     room = Table(
         "room",
@@ -380,11 +335,8 @@ def test_custom_tables_are_shown() -> None:
         (State("shut", "It is <shut>."), State("gone", "Gone.", final=True)),
         (Row("room.shut.go", "shut", ALWAYS, "gone"),),
     )
-    steps = (Step(1, "room.shut.go(n=0)", "room.shut.go", {"room[0]": ("shut", "gone")}),)
-    check = replace(BAD, violations=(Violation("Stays", "", steps),), fired={})
-    drawing = Page(as_html([check], None, {"room": room})).drawings()["room"]
-    assert set(drawing.having("data-state")) == {"room/shut", "room/gone"}
-    assert "shut: It is <shut>." in drawing.text
+    page = Page(as_html([replace(GOOD, fired={"room.shut.go": 1})], None, {"room": room}))
+    assert "1 of 1 rows fired" in page.text
 
 
 def test_summary_claims_only_what_has_run_and_passed() -> None:

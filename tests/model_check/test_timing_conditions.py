@@ -24,7 +24,6 @@ from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROT
 from model_check.proof.symbolic_run import SymbolicRun
 from model_check.proof.timing_conditions import (
     PREFERRED_DURATIONS,
-    as_json,
     explain,
     find_example,
     render,
@@ -191,8 +190,7 @@ def test_example_uses_default_durations_and_earliest_steps() -> None:
     moments = [step.at_s for step in found.example.steps]
     assert moments == sorted(moments)
     assert moments[-1] == PREFERRED_DURATIONS["lock_ttl_s"] + Fraction(1, 100)
-    data = as_json(found)
-    assert data["script"] == list(found.protocol.script) == [step["action"] for step in data["steps"]]  # type: ignore[attr-defined]
+    assert [step.line for step in found.example.steps] == list(found.protocol.script)
     assert "lock_ttl_s = 9.11:" in render(found)
 
 
@@ -201,7 +199,6 @@ def test_impossible_run_has_no_example() -> None:
     assert found.example is None
     assert found.on_own_tables == "step 40, crm.master.write service.recovery.start m=0, is impossible"
     assert "example with" not in render(found)
-    assert as_json(found)["steps"] == []
 
 
 def test_script_without_violation_is_rejected() -> None:

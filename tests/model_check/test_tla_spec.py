@@ -28,6 +28,7 @@ from model_check.models.single_failover import restrict_to_single_failover
 from model_check.report.outcome import Verdict
 from model_check.tla.spec import SPEC_DIR
 from model_check.tla.tlc import TlcVerdict, run_tlc
+from tests.model_check.tlc_coverage import COUNT_ACTIONS, count_actions
 
 COVERING_CONFIGS = [SPEC_DIR / f"models/MC{name}.cfg" for name in ("Outage", "Writes", "PowerFencing", "Migration")]
 """Each step of the specification is taken in one of these runs."""
@@ -121,9 +122,9 @@ def test_short_lock_contradicts_the_assumptions() -> None:
 def test_every_step_is_taken_and_keeps_the_properties() -> None:
     taken = Counter[str]()
     for config in COVERING_CONFIGS:
-        answer = run_tlc(SPEC_DIR / "MC.tla", config, coverage=True)
+        answer = run_tlc(SPEC_DIR / "MC.tla", config.read_text() + COUNT_ACTIONS)
         assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
-        taken.update(answer.action_counts)
+        taken.update(count_actions(answer))
     assert {"Tick", "Feed", "TakeAgentLock"} < set(taken)
     assert [action for action, times in taken.items() if not times] == []
 

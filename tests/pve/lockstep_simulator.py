@@ -83,9 +83,8 @@ from hacore_lab.sim.scenario_format import (
 from hacore_lab.sim.simulated_host import describe_service, survives_migration
 from hacore_lab.sim.simulator_core import EventLog
 from hacore_lab.table_stepper import use_table_stepper
-from model_check.pve_rows.pve_tables import PVE_TABLES, pve_timing
-from model_check.pve_rows.substitution import PVE_STATE_NAMES
 from tests.pve.pve_daemons import MAX_RELOCATE, PveCrm, PveLrm, PveWorker
+from tests.pve.pve_variant import PVE_STATE_NAMES, PVE_TABLES, pve_timing
 
 
 class ViolationLog:

@@ -55,7 +55,7 @@ from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_
 from hacore.core.protocol.tables.watchdog_table import ACCEPT
 from hacore.core.protocol.tables.worker_table import MOVE_SERVICE, SEND_DATA
 from model_check.pve_rows import substitution
-from model_check.pve_rows.pve_tables import PVE_TABLES
+from tests.pve.pve_variant import PVE_TABLES
 
 
 def choose_pve_node(

@@ -13,8 +13,8 @@ from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import SimulatedDriver, SimulatedHost
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker
-from model_check.pve_rows.pve_tables import PVE_TABLES
 from tests.pve.pve_daemons import PveCrm, PveLrm, PveMux, PveWorker
+from tests.pve.pve_variant import PVE_TABLES
 
 SIMULATOR_OPTIONS = {"tables": PVE_TABLES, "crm": PveCrm, "lrm": PveLrm, "mux": PveMux, "worker": PveWorker}
 

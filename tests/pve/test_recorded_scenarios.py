@@ -13,8 +13,8 @@ import pytest
 
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.simulator_core import Event
-from model_check.pve_rows.pve_tables import PVE_TABLES
 from tests.pve.compare_events import first_difference
+from tests.pve.pve_variant import PVE_TABLES
 from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
 

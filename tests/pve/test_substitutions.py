@@ -9,8 +9,9 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Row, Table, TableError
-from model_check.pve_rows.pve_tables import PVE_TABLES, SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
+from model_check.pve_rows.pve_tables import SUBSTITUTIONS, SUBSTITUTIONS_BY_NAME
 from model_check.pve_rows.substitution import Substitution, apply_substitutions, replace_facts
+from tests.pve.pve_variant import PVE_TABLES
 
 
 def ordered_rows(table: Table) -> list[Row]:

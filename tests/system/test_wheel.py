@@ -59,7 +59,7 @@ def run_installed() -> Iterator[Run]:
 
 def test_every_command_has_a_test() -> None:
     context = main.make_context("hacore", ["protocol"])
-    for group, tested in {"protocol": {*COMMANDS, "coverage"}, "trace": {"check"}}.items():
+    for group, tested in {"protocol": {*COMMANDS}, "trace": {"check"}}.items():
         assert set(main.get_command(context, group).list_commands(context)) == tested  # type: ignore[union-attr]
 
 
@@ -79,10 +79,6 @@ def test_example_that_breaks_a_rule(run_installed: Run) -> None:
 @pytest.mark.parametrize("path", ["docs/examples/early_active.py", "spec/releases/0.2.0.json"])
 def test_other_tables_of_the_docs_are_installed(run_installed: Run, path: str) -> None:
     assert "1 checks, 0 failed" in run_installed(f"protocol check --quick --only lint --tables {path}")
-
-
-def test_coverage_needs_no_scenarios_of_a_checkout(run_installed: Run) -> None:
-    assert "rows" in run_installed("protocol coverage")
 
 
 def test_checks_that_need_the_specification(run_installed: Run) -> None:

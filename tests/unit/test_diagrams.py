@@ -1,7 +1,6 @@
 """The pictures in diagrams/ are of the tables as they are, and show every row."""
 
 import importlib
-import json
 import os
 import re
 import subprocess
@@ -364,11 +363,10 @@ def test_command_draws_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert run.invoke(diagram_module.diagram).output == "all files are up to date\n"
     assert run.invoke(diagram_module.diagram, ["--check"]).exit_code == 0
     Path("diagrams/room.md").unlink()
-    check = run.invoke(diagram_module.diagram, ["--check", "--json"])
-    assert (check.exit_code, json.loads(check.output)) == (1, {"stale": ["room.md: missing"]})
+    check = run.invoke(diagram_module.diagram, ["--check"])
+    assert (check.exit_code, check.output.splitlines()[0]) == (1, "room.md: missing")
     assert not Path("diagrams/room.md").exists()
-    again = run.invoke(diagram_module.diagram, ["--json"])
-    assert json.loads(again.output) == {"changed": ["diagrams/room.md"]}
+    assert run.invoke(diagram_module.diagram).output == "diagrams/room.md\n"
 
 
 def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from types import ModuleType
 
 from hacore.core.protocol import tables as shared
 from hacore.core.protocol.requests import JSON
-from hacore.core.protocol.table import ALWAYS, Action, And, Fact, Guard, Not, Or, Row, Table
+from hacore.core.protocol.table import Action, And, Fact, Guard, Or, Row, Table
 from hacore.core.protocol.tables import (
     copy_table,
     crm_table,
@@ -78,7 +78,7 @@ def export(table: Table) -> dict[str, JSON]:
         "actions": [
             {"name": action.name, "scope": action.scope.value, "sentence": action.sentence} for action in table.actions
         ],
-        "assumptions": [{"text": str(guard), "tree": guard_to_dict(guard)} for guard in table.assumptions],
+        "assumptions": [{"text": str(guard)} for guard in table.assumptions],
         "rows": [_row_to_dict(row) for row in table.rows],
     }
 
@@ -105,31 +105,13 @@ def _row_to_dict(row: Row) -> dict[str, JSON]:
     return {
         "id": row.id,
         "state": row.state,
-        "guard": {"text": str(row.guard), "tree": guard_to_dict(row.guard)},
+        "guard": {"text": str(row.guard)},
         "target": row.target,
         "do": [action.name for action in row.do],
         "given": [fact.name for fact in row.given],
         "ends_round": row.ends_round,
         "why": row.why,
     }
-
-
-def guard_to_dict(guard: Guard) -> JSON:
-    """A guard as ``{"fact": NAME}``, ``{"not": GUARD}``, ``{"and": [...]}`` or ``{"or": [...]}``.
-
-    ALWAYS is ``{"and": []}``. A chain such as ``A & B & C`` becomes one list.
-    """
-    if guard == ALWAYS:
-        return {"and": []}
-    if isinstance(guard, Fact):
-        return {"fact": guard.name}
-    if isinstance(guard, Not):
-        return {"not": guard_to_dict(guard.inner)}
-    if isinstance(guard, And):
-        return {"and": [guard_to_dict(part) for part in flatten(guard, And)]}
-    if isinstance(guard, Or):
-        return {"or": [guard_to_dict(part) for part in flatten(guard, Or)]}
-    raise TypeError(f"{guard!r} is not a known kind of guard")
 
 
 def flatten(guard: Guard, kind: type[And] | type[Or]) -> list[Guard]:

@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.catalog import TABLES
-from hacore_lab.sim.coverage import (
+from hacore_lab.trace_check.reader import read_traces
+from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
+from tests.simulation.trace.forgeries import TraceLine, write
+from tools.pages.coverage import (
     FAULT_SEEDS,
     SCENARIO_DIR,
     SCENARIOS,
@@ -20,10 +23,6 @@ from hacore_lab.sim.coverage import (
     seed_runs,
     simulated_coverage,
 )
-from hacore_lab.trace_check.reader import read_traces
-from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
-from model_check.report.html_page import as_html
-from tests.simulation.trace.forgeries import TraceLine, write
 
 
 @pytest.fixture(scope="module")
@@ -92,10 +91,3 @@ def test_rows_of_a_decision_are_counted(tmp_path: Path) -> None:
     assert seen.rows == {"crm.master.choose_changes": 1, "crm.master.write": 1, "service.new.start": 1}
     assert dict(seen.pairs) == {("crm.master.choose_changes", "crm.master.write"): 1}
     assert seen.values["service", "NODE_LOST", False] == 1
-
-
-def test_report_shows_the_rows_of_simulated_runs() -> None:
-    page = as_html([], simulated={"lrm.wait.arm": 3})
-    assert "Rows in simulated runs" in page
-    assert f"1 of {len(TABLES['lrm'].rows)} rows fired" in page
-    assert "Rows in simulated runs" not in as_html([])

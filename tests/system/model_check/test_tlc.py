@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from model_check.tla.tlc import TlcError, TlcResult, TlcVerdict, find_jar, find_java, run_tlc
+from tests.model_check.tlc_coverage import COUNT_ACTIONS, count_actions
 
 MODULE = """\
 ---- MODULE Lamp ----
@@ -62,16 +63,16 @@ def actions(answer: TlcResult) -> list[str]:
 
 def test_correct_module_passes_and_leaves_no_files(lamp: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = tmp_path / "fine.cfg"
-    config.write_text("SPECIFICATION Spec\nINVARIANT Typed\nPROPERTY Used\n")
+    config.write_text("SPECIFICATION Spec\nINVARIANT Typed\nPROPERTY Used\n" + COUNT_ACTIONS)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     before = sorted(tmp_path.iterdir())
-    answer = run_tlc(lamp, config, coverage=True, short_run=True)
+    answer = run_tlc(lamp, config, short_run=True)
     assert sorted(tmp_path.iterdir()) == before
-    assert (answer.verdict, answer.violated_property, answer.exit_code) == (TlcVerdict.OK, "", 0)
-    assert (answer.distinct, answer.depth, answer.trace, answer.loop_start) == (4, 4, [], None)
+    assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
+    assert (answer.distinct, answer.depth, answer.trace) == (4, 4, [])
     assert answer.generated >= answer.distinct
-    assert set(answer.action_counts) == {"Switch", "Reset", "Smash"}
-    assert [action for action, times in answer.action_counts.items() if not times] == ["Smash"]
+    assert set(count_actions(answer)) == {"Switch", "Reset", "Smash"}
+    assert [action for action, times in count_actions(answer).items() if not times] == ["Smash"]
     assert "Model checking completed" in answer.text
 
 
@@ -90,7 +91,6 @@ def test_violated_invariant_is_found(lamp: Path) -> None:
     assert set(last) == {"on", "switched"}
     assert last["switched"].startswith("[ times |-> 3, by |-> {")
     assert '"a scheduled maintenance"' in last["switched"]
-    assert answer.loop_start is None
 
 
 @pytest.mark.slow
@@ -111,8 +111,6 @@ def test_violated_action_property_is_a_safety_violation(lamp: Path) -> None:
 def test_lasso_is_found(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Spec\n\\* PROPERTY Typed\nPROPERTY Broken\nINVARIANT Typed")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.LIVENESS, "Broken")
-    assert answer.loop_start is not None
-    assert answer.trace[answer.loop_start].state["switched"].startswith("[ times |-> 1")
     assert answer.trace[-1].state["switched"].startswith("[ times |-> 3")
 
 
@@ -120,7 +118,6 @@ def test_lasso_is_found(lamp: Path) -> None:
 def test_stuttering_is_found(lamp: Path) -> None:
     answer = check(lamp, "SPECIFICATION Unfair\nPROPERTIES Used Broken")
     assert (answer.verdict, answer.violated_property) == (TlcVerdict.LIVENESS, "Used or Broken")
-    assert answer.loop_start == len(answer.trace) - 1
 
 
 # ------------------------------------------------------------------------------------------------------ mistakes
@@ -191,13 +188,6 @@ def test_unusable_java_is_reported(lamp: Path, tmp_path: Path, monkeypatch: pyte
     fake.write_text("#!/nowhere/sh\n")
     with pytest.raises(TlcError, match="cannot run"):
         check(lamp, "SPECIFICATION Spec")
-
-
-def test_timeout_is_reported(lamp: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("JAVA_HOME", str(tmp_path / "home"))
-    write_program(tmp_path / "home/bin/java", "exec sleep 60")
-    with pytest.raises(TlcError, match=r"did not finish within 0\.2 s"):
-        run_tlc(lamp, "SPECIFICATION Spec", timeout_s=0.2)
 
 
 def test_jar_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,5 @@
 """The status page in Chromium. Every test also fails on an error of a script, or a request to another host."""
 
-import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,11 +8,6 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from hacore.admin.machine.first_documents import create
-from model_check.checks.runner import TableSource
-from model_check.checks.safety import explore_config
-from model_check.models.configs import QUICK_CONFIGS
-from model_check.report.html_page import as_html
-from model_check.report.outcome import Check
 from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.needs import needs
 from tests.system.web.serving import HACORE, open_browser, serve
@@ -41,12 +35,6 @@ def page(browser: Browser) -> Iterator[Page]:
     page.close()
     assert [error for error in errors if "net::ERR_" not in error] == []
     assert all(url.startswith("http://127.0.0.1:") for url in urls)
-
-
-@pytest.fixture(scope="module")
-def failed_check() -> Check:
-    tables = TableSource(Path(__file__).parents[3] / "docs/examples/no_fencing.py")()
-    return explore_config(next(config for config in QUICK_CONFIGS if config.name == "failover"), tables)
 
 
 @pytest.fixture(scope="module")
@@ -128,18 +116,6 @@ def test_service_is_one_click_from_its_explanation(page: Page, url: str) -> None
     page.get_by_role("link", name="Why? vm:1").click()
     expect(page.get_by_label("Explanation")).to_contain_text("this is the last known state")
     expect(page.get_by_label("Explanation")).to_contain_text("changed vm:1 from new to started")
-
-
-def test_html_report_has_the_player_without_a_server(page: Page, failed_check: Check) -> None:
-    page.set_content(as_html([failed_check]))
-    expect(page.locator(".player")).to_contain_text("so it runs twice")
-    expect(page.locator(".player dl")).to_contain_text("The owner of the node's lock.")
-    page.get_by_role("button", name="CHANGED").first.click()
-    expect(page.locator(".caption")).to_contain_text("CHANGED: the guard of service.fence.fenced")
-    expect(page.locator("text.fired").first).to_be_visible()
-    page.keyboard.press("Home")
-    expect(page.locator(".counter")).to_have_text(re.compile("^1 /"))
-    expect(page.locator(".board .badge").first).to_be_visible()
 
 
 def test_views_fit_on_a_phone_in_dark_mode(page: Page, url: str) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
 from model_check.mutants import required
 from model_check.mutants.required import RequiredKill
+from model_check.mutants.runner import check_required
 
 
 def run(*args: str) -> tuple[int, str]:
@@ -36,14 +35,11 @@ def test_listed_mutant_must_exist_and_violate_its_property(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-def test_guided_search_joins_its_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    kill = RequiredKill("lrm.wait.take_lock: without ACCEPTED", "NoLateWrite", "one unarmed")
-    monkeypatch.setattr(required, "REQUIRED_KILLS", (kill,))
-    code, output = run("--json")
-    (result,) = json.loads(output)
-    assert (code, result["is_killed"]) == (0, True)
-    assert [step["number"] for step in result["steps"]] == list(range(1, len(result["steps"]) + 1))
-    assert "lrm.wait.take_lock" in {step["row"] for step in result["steps"]}
+def test_guided_search_joins_its_runs() -> None:
+    (result,) = check_required([RequiredKill("lrm.wait.take_lock: without ACCEPTED", "NoLateWrite", "one unarmed")])
+    assert result.is_killed
+    assert [step.number for step in result.steps] == list(range(1, len(result.steps) + 1))
+    assert "lrm.wait.take_lock" in {step.row for step in result.steps}
 
 
 @pytest.mark.slow

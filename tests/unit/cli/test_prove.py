@@ -162,20 +162,6 @@ def test_weakened_protocol_is_explained_with_an_example_run() -> None:
     assert lines[-1].split() == ["t=", "9.10", "worker.begin.start", "n=1", "s=0", "runs[1,0]:", "False", "->", "True"]
 
 
-def test_json_contains_the_example_run() -> None:
-    (answer,) = json.loads(run_ok("--why", "mark_in_memory", "--json"))
-    assert (answer["name"], answer["condition"], answer["expected"], answer["condition_if_safe"]) == (
-        "mark_in_memory",
-        "always",
-        True,
-        "always",
-    )
-    assert answer["tables"] == ["crm", "lrm", "service"]
-    assert [step["action"] for step in answer["steps"]] == answer["script"]
-    assert answer["steps"][-1]["changes"]["runs[1,0]"] == ["False", "True"]
-    assert answer["durations"] == {"watchdog_s": 5.6, "reset_s": 3.5, "lock_ttl_s": 9.11}
-
-
 def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     explained = stub_explain(monkeypatch)
     run_ok("--why", "start")
@@ -224,5 +210,3 @@ def test_difference_from_proxmox_ve_ha_is_explained() -> None:
     assert "A new service is assumed not to run" in answer
     assert "NodeGuarded is broken" in answer
     assert "crm.master.write service.new.start" in answer
-    (check,) = json.loads(run_ok("--why", "new assumed stopped", "--json"))["checks"]
-    assert check["violations"][0]["property"] == check["figures"]["breaks"] == "NodeGuarded"

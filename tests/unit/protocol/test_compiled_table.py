@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hacore.core.protocol import table as module
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, CompiledTable, Fact, Guard, Match, Row, Table
-from model_check.pve_rows.pve_tables import PVE_TABLES
+from tests.pve.pve_variant import PVE_TABLES
 from tests.unit.protocol.test_table import OFF, A, B, C, guards
 
 ALL_TABLES = [*TABLES.values(), *(table for name, table in PVE_TABLES.items() if table is not TABLES[name])]

@@ -1,4 +1,4 @@
-"""``hacore tables --where``: where a fact or an action is declared, computed or carried out, and modelled.
+"""Find where a fact or an action is declared, computed or carried out, and modelled.
 
 The places are read from the source: a declaration is a call of ``Fact`` or ``Action``; names are bound with
 dictionaries or with decorators. So there is no list of places that could be out of date.

@@ -1,4 +1,7 @@
-"""Count which parts of the tables occur in traces, and make a page of that for simulations, a real run and models."""
+"""Generate docs/generated/coverage.md: which parts of the tables occur in simulations, a real run and the models.
+
+Run it with ``python -m tools.pages.coverage``; it takes about two minutes.
+"""
 
 from __future__ import annotations
 
@@ -7,15 +10,18 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
 from hacore.node.trace.format import ROUTINE_ROWS
+from hacore_lab.local.demo import TIMING, Demo
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.trace_writer import record_in_memory
-from hacore_lab.trace_check.reader import ProcessRun, Traces
+from hacore_lab.trace_check.reader import ProcessRun, Traces, read_traces
+from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
 
 
 @dataclass(slots=True)
@@ -138,7 +144,7 @@ SCENARIOS = (
 )
 """Scenarios of tests/scenarios, run with hacore's own protocol."""
 SCENARIO_DIR = Path(__file__).parents[2] / "tests/scenarios"
-"""It exists only in a checkout."""
+PAGE_PATH = Path(__file__).parents[2] / "docs/generated/coverage.md"
 
 ONE_CLIENT_REASON = "In hacore, a multiplexer has only one client, the LRM."
 SHORT_STATE_REASON = (
@@ -180,12 +186,8 @@ def focused_runs() -> Iterator[FaultRun]:
 
 def measure_simulated() -> Coverage:
     """Run the simulations, which takes about two minutes."""
-    scenarios = (ScenarioRun(read_scenario(path)) for path in _find_scenarios())
+    scenarios = (ScenarioRun(read_scenario(SCENARIO_DIR / f"{name}.json")) for name in SCENARIOS)
     return simulated_coverage(chain(seed_runs(FAULT_SEEDS), focused_runs(), scenarios))
-
-
-def _find_scenarios() -> list[Path]:
-    return [path for name in SCENARIOS if (path := SCENARIO_DIR / f"{name}.json").exists()]
 
 
 # ---------------------------------------------------------------------------------------------------------- the page
@@ -197,16 +199,14 @@ def coverage_page(simulated: Coverage, real: Coverage, models: set[str], unreach
 
 
 def _page_lines(simulated: Coverage, real: Coverage, models: set[str], unreachable: Mapping[str, str]) -> Iterator[str]:
-    scenarios = [path.stem for path in _find_scenarios()]
-    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (scenarios, FAULT_COMBINATIONS))
-    yield "<!-- Written by `hacore protocol coverage --write`. Not edited by hand. -->\n"
+    names, kinds = (", ".join(f"`{name}`" for name in them) for them in (SCENARIOS, FAULT_COMBINATIONS))
+    yield "<!-- Written by `python -m tools.pages.coverage`. Not edited by hand. -->\n"
     yield "# Coverage of the tables\n"
     seeds = f"seeds {FAULT_SEEDS[0]} to {FAULT_SEEDS[-1]}"
     yield f"- Simulated: {seeds} of `hacore sim faults`, with one minute of faults each."
     seeds = f"seeds {COMBINATION_SEEDS[0]} to {COMBINATION_SEEDS[-1]}"
     yield f"- Simulated: two nodes and two services, {seeds} for each of these combinations of faults: {kinds}."
-    if scenarios:
-        yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
+    yield f"- Simulated: the scenarios {names} of `tests/scenarios`."
     yield "- Real: one `hacore local demo`."
     yield "- Models: `hacore protocol check` fails if a marked row fires in none of its configurations."
     yield ""
@@ -286,3 +286,16 @@ def _group_by_reason(rows: dict[str, str]) -> str:
 
 def _bullet_list(items: Iterable[str]) -> str:
     return "\n".join(f"- {item}" for item in items) or "None."
+
+
+def main() -> None:
+    real = Coverage()
+    with TemporaryDirectory(prefix="hacore-demo-") as directory:
+        Demo(Path(directory), TIMING, lambda _: None).run()
+        real.add(read_traces([Path(directory)]))
+    PAGE_PATH.parent.mkdir(exist_ok=True)
+    PAGE_PATH.write_text(coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS))
+
+
+if __name__ == "__main__":
+    main()
