@@ -26,18 +26,20 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.trace.*",
         "node.reports.*",
         "services.agent_log",
-        "services.*_advice",
+        "services.libvirt.guest_advice",
         "linux.systemd_status",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
         "services.check_runner",
+        "services.container.container_health",
+        "services.container.container_layout",
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (
         "linux.priority",
         "node.runtime.timing_watch",
         "node.stores.etcd_watch",
     ),
-    "the count is for real machines with etcd, which use no other store": ("proxmox.pmxcfs*",),
+    "the count is for real machines with etcd, which use no other store": ("proxmox.backend", "proxmox.pmxcfs*"),
 }
 """Patterns of modules below ``hacore``, by the reason."""
 

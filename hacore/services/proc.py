@@ -21,10 +21,8 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 import select
 import signal
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -100,12 +98,6 @@ class ProcSettings(TypeSettings, frozen=True):
     def words(self) -> list[str]:
         """The program and its arguments."""
         return ["/bin/sh", "-c", self.command] if isinstance(self.command, str) else self.command
-
-    @property
-    def shell_word(self) -> str:
-        """The first word of a shell command line, if it is a plain word."""
-        word = isinstance(self.command, str) and re.match(r"\s*([\w./][\w./+-]*)(?=\s|$)", self.command)
-        return word[1] if word else ""
 
 
 class ProcessDriver(Inspectable, Killable, Packaged):
@@ -189,7 +181,6 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()
-            self._check_command(sid, settings)
             raise_if_cancelled()
             footprint = self._footprint(sid, config)
             requests = starters.find_requests(*_describe_start(settings))
@@ -251,27 +242,6 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     def _variables(self, sid: str, settings: ProcSettings) -> dict[str, str]:
         own = {name: read_text(sid, value) for name, value in settings.environment.items()}
         return {**clean_environment(), **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
-
-    def _check_command(self, sid: str, settings: ProcSettings) -> None:
-        """Check that the shell finds the command. Otherwise the shell itself would start, and the service would fail
-        later."""
-        if settings.shell_word in {"", "exec"} or not Path(settings.directory).is_dir():
-            return  # a missing directory is reported by the launch
-        try:
-            result = subprocess.run(
-                ["/bin/sh", "-c", 'command -v "$1"', "sh", settings.shell_word],
-                cwd=settings.directory,
-                env=self._variables(sid, settings),
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                timeout=EXEC_WAIT_S,
-                check=False,
-            )
-        except subprocess.TimeoutExpired as error:
-            raise ServiceError(f"{sid}: looking up its command timed out after {EXEC_WAIT_S:g} s") from error
-        if result.returncode != 0:
-            raise ServiceError(f"{sid}: cannot run {settings.shell_word!r}: command not found")
 
     def _launch(self, sid: str, settings: ProcSettings, launch_fd: int) -> None:
         log = self._file(sid, ".log")

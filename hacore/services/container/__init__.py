@@ -37,7 +37,6 @@ from hacore.core.operations.driver import (
     Inspectable,
     Killable,
     Lockable,
-    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
@@ -52,16 +51,14 @@ from hacore.linux.control_group import ControlGroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.services import systemctl
-from hacore.services.container.container_advice import describe_local_data
 from hacore.services.container.container_engine import (
     Container,
     Engine,
-    Layout,
     Stranger,
-    require_mounts,
 )
+from hacore.services.container.container_health import describe_health_check
+from hacore.services.container.container_layout import Layout, describe_local_data, require_images, require_mounts
 from hacore.services.execution import await_turn, pause, wait_until
-from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
@@ -324,7 +321,7 @@ class _Service:
         outside = [container for container in containers if container.main and container.main.pid not in pids]
         if names := [container.name for container in outside if container.is_alive()]:
             raise ServiceError(f"{self.sid}: {names[0]} runs outside {engine.slice}; check the engine's configuration")
-        check = engine.describe_health_check(containers, self.directory / "was-healthy")
+        check = describe_health_check(engine.program, containers, self.directory / "was-healthy")
         self._write("record", msgspec.json.encode(_Record(containers, check)))
         for container in containers:
             with suppress(ServiceError):  # otherwise the switch finds it when it sends something
@@ -394,21 +391,10 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
         raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
     project = _read_project(engine, config)
     layouts = _list_layouts(engine, config, project)
-    required_images = [] if config.get("pull") else sorted({layout.image for layout in layouts})
-    for image in required_images:
-        _require_image(engine, image)
+    if not config.get("pull"):
+        require_images(engine, layouts)
     require_mounts(engine, layouts)
     return project
-
-
-def _require_image(engine: Engine, image: str) -> None:
-    """Raise :class:`NotProvisionedError` if this node lacks the image."""
-    try:
-        engine.call("image", "inspect", "--format={{.Id}}", image)
-    except HelperTimeoutError:
-        raise
-    except ServiceError as problem:
-        raise NotProvisionedError(f"{problem}; run `{engine.program} pull {image}`") from None
 
 
 def _read_project(engine: Engine, config: Config) -> dict[str, Any]:

@@ -8,17 +8,15 @@ import shutil
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from itertools import islice, pairwise
+from itertools import islice
 from pathlib import Path
 from posixpath import normpath
 from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.core.operations.driver import Config, ServiceError, as_service_error
-from hacore.core.protocol.requests import JSON
+from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
-from hacore.linux.shared_storage import find_unmounted
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, run
 from hacore.services.starters import is_available
@@ -34,20 +32,6 @@ _ENDED = re.compile("created|initialized|exited|stopped|dead", re.IGNORECASE)
 _ONE_OFF = re.compile(r'com\.docker\.compose\.oneoff(=|":")True')
 _CONTROLS_NODE = re.compile(r"/|(/var)?/run(/.*)?|.*\.sock(et)?")
 """The paths through which a container can hand work to the node's daemons."""
-# With 127, the result is unknown. `inspect` also fails if a finished job was removed, but still prints the others.
-# A dockerd that returns reports `starting` again, so the first pass is recorded.
-# Docker calls a container unhealthy without a failed check from a pause, as for `docker commit`, until the next check.
-_HEALTH_COMMAND = """states=$({guard} timeout -s KILL 8 {engine} inspect --format '{template}' {ids}) ||
-    test "$states" || {{ echo '{engine} does not answer' >&2; exit 127; }}
-test -e {marker} || early='|starting'
-echo "$states" | grep -Eo "[^/]*: paused" >&2 && exit 127
-echo "$states" | grep -Eo "[^/]*: (unhealthy$early)" && exit 1
-touch {marker} || true"""
-_HEALTH = (
-    "{{if .State.Running}}{{.Name}}: {{with .State.Health}}"
-    '{{if and (eq .Status "unhealthy") (not .FailingStreak)}}paused{{else}}{{.Status}}{{end}}{{end}}{{end}}'
-)
-
 _ANNOUNCE_SCRIPT = """echo 1 > /proc/sys/net/ipv4/conf/all/arp_notify
 ip -brief link show | while read -r name _ mac _; do
     [ "$name" = lo ] || ip link set "${name%@*}" address "$mac"
@@ -239,15 +223,6 @@ class Engine:
     def _list_own(self) -> list[str]:
         return self.call("ps", "--all", "--quiet", f"--filter=label={_LABEL}={self.sid}").split()
 
-    def describe_health_check(self, containers: Sequence[Container], marker: Path) -> dict[str, JSON]:
-        """Return a check that fails until the engine finds all containers healthy; {} if none has a health check."""
-        if not (ids := " ".join(container.id for container in containers if container.unhealthy_after_s)):
-            return {}
-        guard = "pidof -q dockerd &&" if self.program == "docker" else ""  # a request would start it
-        command = _HEALTH_COMMAND.format(guard=guard, engine=self.program, template=_HEALTH, ids=ids, marker=marker)
-        start_period_s = max(container.unhealthy_after_s for container in containers) + CALL_TIMEOUT_S
-        return {"command": command, "interval_s": 5, "retries": 1, "start_period_s": start_period_s}
-
     def announce(self, container: Container) -> None:
         """Send a gratuitous ARP. The engines send none, so with macvlan a switch would keep using the old node."""
         if _is_namespace(container.network):
@@ -266,81 +241,3 @@ def _is_namespace(path: str) -> bool:
         found, own = Path(path).stat(), Path("/proc/self/ns/net").stat()
         return found.st_dev == own.st_dev and found.st_ino != own.st_ino
     return False
-
-
-class Volume(NamedTuple):
-    """A volume or bind mount of a container."""
-
-    source: str
-    """An absolute path, the name of a volume, or "" for an anonymous volume."""
-    target: str
-    holds_data: bool
-    """False if it is read-only, or in memory."""
-
-
-class Layout(NamedTuple):
-    """The image and the volumes of a container, before it is created."""
-
-    image: str
-    volumes: list[Volume]
-
-    @classmethod
-    def of_options(cls, image: str, options: Sequence[str]) -> Layout:
-        """Read the options of ``docker run``."""
-        words = [part for word in options for part in re.split(r"(?<=^-v)=?(?=.)|^(--[\w-]+)=", word) if part]
-        return cls(image, [volume for option, value in pairwise(words) if (volume := _parse_option(option, value))])
-
-    @classmethod
-    def of_compose(cls, image: str, service: Mapping[str, Any], project: Mapping[str, Any]) -> Layout:
-        """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
-        volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
-        for mount in service.get("volumes", ()):
-            source = mount.get("source", "")
-            declared = project.get("volumes", {}).get(source, {})
-            options = declared.get("driver_opts", {})
-            directory = _get_bound_directory(options)
-            is_shared = declared.get("driver", "local") != "local" or (options and not directory)
-            holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
-            volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))
-        return cls(image, volumes)
-
-
-def _parse_option(option: str, value: str) -> Volume | None:
-    if option in {"-v", "--volume"}:
-        source, target, flags, *_ = (*value.split(":"), "") if ":" in value else ("", value, "")
-        return Volume(source, target, "ro" not in flags.split(","))
-    if option == "--tmpfs":
-        return Volume("", value.partition(":")[0], holds_data=False)
-    if option != "--mount":
-        return None
-    fields = {key: text for key, _, text in (field.partition("=") for field in value.split(","))}
-    source = fields.get("source") or fields.get("src", "")
-    target = fields.get("target") or fields.get("dst") or fields.get("destination", "")
-    is_exempt = fields.keys() & {"ro", "readonly", "volume-opt", "volume-driver"} or fields.get("type") == "tmpfs"
-    return Volume(source, target, not is_exempt)
-
-
-def _get_bound_directory(options: Mapping[str, str]) -> str:
-    """Return the directory of a volume that is only a bind mount; "" for other volumes."""
-    return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
-
-
-def list_volume_paths(engine: Engine, source: str) -> list[str]:
-    """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
-    if source and not source.startswith("/"):
-        with suppress(ServiceError):  # the start creates it
-            options = json.loads(engine.call("volume", "inspect", "--format={{json .Options}}", source))
-            source = _get_bound_directory(options or {})
-    if not source.startswith("/"):
-        return []
-    resolved = run(engine.sid, ("realpath", "-m", source), CALL_TIMEOUT_S)  # a helper, because NFS may hang
-    return [source, *resolved.output.splitlines()]
-
-
-def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
-    """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
-    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
-    for path in dict.fromkeys(path for source in sources for path in list_volume_paths(engine, source)):
-        with as_service_error(engine.sid):
-            if point := find_unmounted(path):
-                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")

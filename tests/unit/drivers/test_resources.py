@@ -103,7 +103,6 @@ def test_good_configuration_passes() -> None:
     ("config", "message"),
     [
         ({"command": ["no-such-program"]}, "cannot run 'no-such-program': No such file or directory"),
-        ({"command": "no-such-program --now"}, "cannot run 'no-such-program': command not found"),
         ({"command": ["/etc/passwd"]}, "cannot run '/etc/passwd': Permission denied"),
         ({"command": "sleep 1", "directory": "/no/such"}, "cannot enter /no/such: No such file or directory"),
         ({"command": ["sleep", "x" * 1_000_000]}, "Argument list too long"),

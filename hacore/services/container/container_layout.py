@@ -1,0 +1,132 @@
+"""The images and volumes that containers need on a node, and the data that they would leave behind.
+
+The answers refuse a start, or warn operators. None of them shows whether a container runs, or has ended.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from hacore.core.operations.driver import NotProvisionedError, ServiceError, as_service_error
+from hacore.linux.shared_storage import find_unmounted, is_local
+from hacore.services.container.container_engine import CALL_TIMEOUT_S, Engine
+from hacore.services.execution.helper_process import HelperTimeoutError, run
+
+_NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
+
+
+class Volume(NamedTuple):
+    """A volume or bind mount of a container."""
+
+    source: str
+    """An absolute path, the name of a volume, or "" for an anonymous volume."""
+    target: str
+    holds_data: bool
+    """False if it is read-only, or in memory."""
+
+
+class Layout(NamedTuple):
+    """The image and the volumes of a container, before it is created."""
+
+    image: str
+    volumes: list[Volume]
+
+    @classmethod
+    def of_options(cls, image: str, options: Sequence[str]) -> Layout:
+        """Read the options of ``docker run``."""
+        words = [part for word in options for part in re.split(r"(?<=^-v)=?(?=.)|^(--[\w-]+)=", word) if part]
+        return cls(image, [volume for option, value in pairwise(words) if (volume := _parse_option(option, value))])
+
+    @classmethod
+    def of_compose(cls, image: str, service: Mapping[str, Any], project: Mapping[str, Any]) -> Layout:
+        """Read a service of the output of ``compose config``. A volume with a driver or a device counts as shared."""
+        volumes = [Volume("", target.partition(":")[0], holds_data=False) for target in service.get("tmpfs", ())]
+        for mount in service.get("volumes", ()):
+            source = mount.get("source", "")
+            declared = project.get("volumes", {}).get(source, {})
+            options = declared.get("driver_opts", {})
+            directory = _get_bound_directory(options)
+            is_shared = declared.get("driver", "local") != "local" or (options and not directory)
+            holds_data = not (is_shared or mount.get("read_only") or mount["type"] == "tmpfs")
+            volumes.append(Volume(directory or declared.get("name", source), mount["target"], holds_data))
+        return cls(image, volumes)
+
+
+def _parse_option(option: str, value: str) -> Volume | None:
+    if option in {"-v", "--volume"}:
+        source, target, flags, *_ = (*value.split(":"), "") if ":" in value else ("", value, "")
+        return Volume(source, target, "ro" not in flags.split(","))
+    if option == "--tmpfs":
+        return Volume("", value.partition(":")[0], holds_data=False)
+    if option != "--mount":
+        return None
+    fields = {key: text for key, _, text in (field.partition("=") for field in value.split(","))}
+    source = fields.get("source") or fields.get("src", "")
+    target = fields.get("target") or fields.get("dst") or fields.get("destination", "")
+    is_exempt = fields.keys() & {"ro", "readonly", "volume-opt", "volume-driver"} or fields.get("type") == "tmpfs"
+    return Volume(source, target, not is_exempt)
+
+
+def _get_bound_directory(options: Mapping[str, str]) -> str:
+    """Return the directory of a volume that is only a bind mount; "" for other volumes."""
+    return options.get("device", "") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else ""
+
+
+def _list_paths(engine: Engine, source: str) -> list[str]:
+    """Return the directory of a volume, as written and without symbolic links; none if the engine manages it."""
+    if source and not source.startswith("/"):
+        with suppress(ServiceError):  # the start creates it
+            options = json.loads(engine.call("volume", "inspect", "--format={{json .Options}}", source))
+            source = _get_bound_directory(options or {})
+    if not source.startswith("/"):
+        return []
+    resolved = run(engine.sid, ("realpath", "-m", source), CALL_TIMEOUT_S)  # a helper, because NFS may hang
+    return [source, *resolved.output.splitlines()]
+
+
+def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
+    """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
+    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
+    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
+        with as_service_error(engine.sid):
+            if point := find_unmounted(path):
+                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+
+
+def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:
+    """Raise :class:`NotProvisionedError` if this node lacks an image."""
+    for image in sorted({layout.image for layout in layouts}):
+        try:
+            engine.call("image", "inspect", "--format={{.Id}}", image)
+        except HelperTimeoutError:
+            raise
+        except ServiceError as problem:
+            raise NotProvisionedError(f"{problem}; run `{engine.program} pull {image}`") from None
+
+
+def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
+    """Yield the data that a restart or a move would leave behind, in clauses that follow the service's id."""
+    declared: dict[str, object] = {}
+    with suppress(ServiceError):  # the image may be missing
+        declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
+    targets = {volume.target.rstrip("/") for volume in layout.volumes}
+    implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
+    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
+        if not source:
+            yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
+        elif paths := _list_paths(engine, source):
+            if is_local(path := paths[-1]) and not _NO_DATA.fullmatch(path):
+                yield f"{path} is writable and on a local disk, so its data does not move unless the group mounts that"
+        elif not _is_shared_volume(engine, source):
+            yield f"each node has its own volume {source}, so its data does not move"
+
+
+def _is_shared_volume(engine: Engine, name: str) -> bool:
+    with suppress(ServiceError):
+        return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
+    return False
