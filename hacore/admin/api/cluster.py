@@ -5,26 +5,23 @@ Most methods are defined in the module of their subject, as functions whose firs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from hacore.admin.api import configuration, control, drill, edits, members, node_queries, repairs
 from hacore.admin.api.arguments import check_arguments, convert_argument, require_member
-from hacore.admin.api.configuration import RequestedState, revise
 from hacore.admin.api.control import plan_command
 from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Documents
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, open_as_operator, read
-from hacore.core.documents.rules import Rule, parse_rules
-from hacore.core.documents.schema import RULES, DocumentError, Resource, check_node, check_sid, resources_of
-from hacore.core.documents.validation import find_invalid_parts
+from hacore.core.documents.schema import resources_of
 from hacore.core.errors import ArgumentError
 from hacore.core.manager.dry_run import Plan, plan
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import Snapshot
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -44,18 +41,6 @@ class Planner:
         """With ``store``, which must stay open, the plans for a node also check the store's quorum."""
         self._snapshot, self._store = snapshot, store
 
-    @classmethod
-    def from_documents(cls, documents: Mapping[str, JSON]) -> Self:
-        """Return a planner for the output of ``hacore plan documents``. No cluster is needed.
-
-        Raises DocumentError for an invalid part, or an unknown field of a rule: a plan without them would mislead.
-        """
-        snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
-        for part in find_invalid_parts(snapshot):
-            raise DocumentError(str(part))
-        parse_rules(snapshot[RULES].value, RULES)
-        return cls(snapshot)
-
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""
         require_member(self._snapshot, node)
@@ -69,31 +54,17 @@ class Planner:
     def maintenance(self, node: str) -> Plan:
         """Preview what happens if the node is put into maintenance."""
         require_member(self._snapshot, node)
-        return replace(self.command(f"enable-node-maintenance {node}"), warnings=self._check_quorum(node))
+        return replace(
+            plan_command(self._snapshot, f"enable-node-maintenance {node}"), warnings=self._check_quorum(node)
+        )
 
     def migrate(self, sid: str, node: str) -> Plan:
         """Preview the migration of a service."""
-        return self.command(f"migrate {sid} {node}")
+        return plan_command(self._snapshot, f"migrate {sid} {node}")
 
     def relocate(self, sid: str, node: str) -> Plan:
         """Preview the relocation of a service."""
-        return self.command(f"relocate {sid} {node}")
-
-    def command(self, text: str) -> Plan:
-        """Preview a command in the master's queue, such as ``stop proc:web 10``."""
-        return plan_command(self._snapshot, text)
-
-    def state(self, sid: str, state: RequestedState) -> Plan:
-        """Preview a new requested state of a service."""
-        return revise(self._snapshot, partial(edits.change_service, sid, {"state": state})).plan
-
-    def add(self, sid: str, node: str) -> Plan:
-        """Preview a new service with the requested state started."""
-        return revise(self._snapshot, partial(edits.insert_service, check_sid(sid), Resource(check_node(node)))).plan
-
-    def rules(self, added: Mapping[str, Rule]) -> Plan:
-        """Preview additional placement rules, given by id. Raises RefusedError as ``Cluster.add_rule`` does."""
-        return revise(self._snapshot, lambda _, old: old.with_rules(added)).plan
+        return plan_command(self._snapshot, f"relocate {sid} {node}")
 
     def _check_quorum(self, node: str) -> tuple[str, ...]:
         found = find_quorum_warnings(self._store, self._snapshot, node) if self._store else ()
@@ -157,7 +128,7 @@ class Cluster(StoreConnection):
 
     def documents(self) -> Documents:
         """Return direct access to the documents in the store, for repairs."""
-        return Documents(self.store)
+        return Documents(self)
 
     config = configuration.config
     add = edits.add

@@ -1,10 +1,13 @@
-"""The configuration of a cluster (services, rules, settings and fence devices), and the one way to write it.
+"""The configuration of a cluster (services, rules, settings, fence devices and nodes), and the one way to write it.
 
 Every command that changes the configuration passes an :data:`Edit` to :func:`write_configuration`, which
 
 1. reads the documents, and applies the edit,
 2. checks the result, first by the documents alone, then with this machine's drivers, fence agents and corosync,
 3. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
+
+``hacore document`` must also work while documents are invalid. So it reads and writes them itself, and uses
+:class:`ChangeChecks` for step 2.
 
 Only what the edit changes is checked. So an existing problem never blocks another change, such as the way out of it.
 The daemons do not depend on these checks: see :mod:`hacore.core.manager.admission`.
@@ -16,7 +19,7 @@ import json
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cache, cached_property, partial
@@ -51,6 +54,7 @@ from hacore.core.documents.schema import (
     ADMITTED,
     MEMBER_LISTS,
     MEMBERS,
+    PAIR_KEY,
     RESOURCES,
     RULES,
     SERVICE_SETTINGS,
@@ -60,6 +64,7 @@ from hacore.core.documents.schema import (
     Resource,
     ServiceConfig,
     Settings,
+    check_node,
     dump,
     members_of,
     resources_of,
@@ -83,18 +88,28 @@ DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if thei
 
 
 class Configuration(NamedTuple):
-    """The documents that operators write, and that a cluster file determines."""
+    """The documents that operators write. A cluster file determines all but the ``nodes``."""
 
     settings: Settings
     services: dict[str, Resource]
     rules: dict[str, Rule]
+    nodes: list[str]
 
     @classmethod
     def from_snapshot(cls, snapshot: Snapshot) -> Self:
-        return cls(settings_of(snapshot), resources_of(snapshot), rules_of(snapshot))
+        return cls(settings_of(snapshot), resources_of(snapshot), rules_of(snapshot), members_of(snapshot))
 
     def to_documents(self) -> dict[str, JSON]:
-        return {SETTINGS: dump(self.settings), RESOURCES: dump(self.services), RULES: dump(self.rules)}
+        return {
+            SETTINGS: dump(self.settings),
+            RESOURCES: dump(self.services),
+            RULES: dump(self.rules),
+            MEMBERS: self.nodes,
+        }
+
+    def to_tables(self) -> dict[str, JSON]:
+        """Return the tables of the cluster file that describes this configuration."""
+        return to_tables(self.settings, self.services, self.rules)
 
     def with_service(self, sid: str, resource: Resource) -> Self:
         """Return the configuration with this service added or replaced."""
@@ -172,7 +187,7 @@ def export(cluster: StoreConnection, *, secrets: bool = False) -> Export:
     Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
     """
     seen = read_valid(cluster)
-    tables = to_tables(*Configuration.from_snapshot(seen))
+    tables = Configuration.from_snapshot(seen).to_tables()
     if not secrets:
         tables = mask_tables(tables)
     if any(service.memory for service in resources_of(seen).values()):
@@ -262,21 +277,22 @@ def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSO
     return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
 
 
-def configure(sid: str, resource: Resource, options: ServiceOptions, *, is_new: bool = False) -> Resource:
-    """Apply the options. Raises InvalidInputError unless the type of the service accepts what is new or changed."""
+def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
+    """Raise InvalidInputError unless the type of the service accepts what is new or changed."""
     from hacore.services import validate
 
-    new = apply_options(resource, options)
-    if is_new or new.config != resource.config:
+    def has_changed(*fields: str) -> bool:
+        return old is None or any(getattr(new, name) != getattr(old, name) for name in fields)
+
+    if has_changed("config"):
         try:
             validate(sid, new.config)
         except ServiceError as problem:
             raise InvalidInputError(str(problem)) from None
-    if is_new or (new.health, new.member_health) != (resource.health, resource.member_health):
+    if has_changed("health", "member_health"):
         validate_checks(sid, new)
-    if any(getattr(new, key) != getattr(resource, key) for key in ("config", *MEMBER_LISTS)):
+    if has_changed("config", *MEMBER_LISTS):
         validate_member_lists(sid, new)
-    return new
 
 
 def _split_key(key: str, sections: Collection[str]) -> list[str]:
@@ -336,7 +352,7 @@ class Revision:
 
     @cached_property
     def differences(self) -> tuple[Difference, ...]:
-        return tuple(find_differences(to_tables(*self.old), to_tables(*self.new)))
+        return tuple(find_differences(self.old.to_tables(), self.new.to_tables()))
 
     @cached_property
     def plan(self) -> Plan:
@@ -355,25 +371,34 @@ class Revision:
             else:
                 services[sid] = resource
         without_rebalancing = replace(self.new.settings, rebalance=False)
-        return with_documents(settled, Configuration(without_rebalancing, services, self.new.rules).to_documents())
+        return with_documents(
+            settled, self.new._replace(settings=without_rebalancing, services=services).to_documents()
+        )
 
 
 def write_configuration(
-    cluster: StoreConnection, edit: Edit, *, dry_run: bool = False, locate: Locator = _without_place
+    cluster: StoreConnection,
+    edit: Edit,
+    *,
+    dry_run: bool = False,
+    locate: Locator = _without_place,
+    depends_on: tuple[str, ...] = (),
 ) -> Revision:
     """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
 
+    ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
     Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
     """
-    machine = _MachineChecks(cluster.directory, locate)
+    checks = ChangeChecks(cluster.directory, locate)
     attempts: list[Revision] = []
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:
-        revision = revise(snapshot, edit, locate)
-        attempts.append(Revision(snapshot, revision.old, revision.new, tuple(machine.run(revision))))
-        return _find_writes(revision.old, revision.new)
+        old = Configuration.from_snapshot(snapshot)
+        new = place(snapshot, edit(snapshot, old))
+        attempts.append(Revision(snapshot, old, new, checks.run(Revision(snapshot, old, new))))
+        return _find_writes(old, new)
 
-    update_all(cluster.store, attempt, READ_KEYS, dry_run=dry_run)
+    update_all(cluster.store, attempt, READ_KEYS + depends_on, dry_run=dry_run)
     return attempts[-1]
 
 
@@ -401,14 +426,34 @@ def _find_writes(old: Configuration, new: Configuration) -> dict[str, JSON]:
 # ----------------------------------------------------------------------------------------- checks of the documents
 
 
-def revise(snapshot: Snapshot, edit: Edit, locate: Locator = _without_place) -> Revision:
-    """Return the edit's result, with a node for each service, if it passes the checks that need no machine."""
-    old = Configuration.from_snapshot(snapshot)
-    revision = Revision(snapshot, old, place(snapshot, edit(snapshot, old)))
-    check_rule_ids(revision, locate)
+def _check_documents(revision: Revision, locate: Locator) -> None:
+    """Make the checks that need no machine."""
+    for sid, resource in revision.new.services.items():
+        _validate_service(sid, revision.old.services.get(sid), resource)
+    _check_nodes(revision)
+    _check_rule_ids(revision, locate)
     check_consistency(revision, locate)
     check_rules_are_followed(revision, locate)
-    return revision
+
+
+def _check_nodes(revision: Revision) -> None:
+    """Raise an error if the changed list of nodes has a wrong name, or belongs to a pair."""
+    if revision.new.nodes != revision.old.nodes:
+        check_node_names(revision.new.nodes)
+        if revision.old.nodes:  # otherwise a lost list is restored
+            refuse_pair(revision.snapshot)
+
+
+def check_node_names(nodes: Sequence[str]) -> None:
+    """Raise InvalidInputError for an invalid or repeated name."""
+    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+
+
+def refuse_pair(snapshot: Snapshot) -> None:
+    """Raise RefusedError if the cluster is a pair, whose nodes cannot change."""
+    if snapshot[PAIR_KEY].value:
+        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
 
 
 def place(snapshot: Snapshot, new: Configuration) -> Configuration:
@@ -418,7 +463,7 @@ def place(snapshot: Snapshot, new: Configuration) -> Configuration:
     return new._replace(services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
 
 
-def check_rule_ids(revision: Revision, locate: Locator = _without_place) -> None:
+def _check_rule_ids(revision: Revision, locate: Locator) -> None:
     """Raise InvalidInputError if the id of an added rule could not be read in a message."""
     for id_ in sorted(revision.new.rules.keys() - revision.old.rules.keys()):
         if not id_.strip() or any(unicodedata.category(character) == "Cc" for character in id_):
@@ -442,7 +487,7 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
                 require_member(snapshot, node)
             for sid in list_named_services(rule):
                 refuse_group_member(new.services, sid)
-    if new.services != old.services:
+    if new.services != old.services or new.nodes != old.nodes:
         check_change(snapshot, revision.result, describe_service)
 
 
@@ -502,13 +547,13 @@ def _list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
 # ------------------------------------------------------------------------------------------ checks on this machine
 
 
-class _MachineChecks:
-    """The checks that need this machine's drivers, fence agents or corosync.
+class ChangeChecks:
+    """All checks of a change: first by the documents, then with this machine's drivers, fence agents and corosync.
 
     Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
     """
 
-    def __init__(self, directory: Path, locate: Locator) -> None:
+    def __init__(self, directory: Path, locate: Locator = _without_place) -> None:
         self._directory, self._locate = directory, locate
         self._find_home = cache(partial(state_path, directory))
         self._warnings: dict[str, tuple[Condition, ...]] = {}
@@ -520,8 +565,12 @@ class _MachineChecks:
         """The name of this machine's node; "" if it is none."""
         return load_config(self._directory).node
 
-    def run(self, revision: Revision) -> Iterator[Condition]:
-        """Yield the warnings. Raises InvalidInputError, RefusedError and PowerError."""
+    def run(self, revision: Revision) -> tuple[Condition, ...]:
+        """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
+        _check_documents(revision, self._locate)
+        return tuple(self._check_on_machine(revision))
+
+    def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
         old, new = revision.old, revision.new
         check_disks(old.services, new.services)
         newly_managed = set(list_newly_managed(revision))
@@ -535,7 +584,8 @@ class _MachineChecks:
         for node, device in _list_new_devices(revision):
             with self._locate("fence_devices", node):
                 self._check_device(node, device, new.settings)
-        if new.settings.timing != old.settings.timing:
+        # corosync's timeouts grow with each node.
+        if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
             with self._locate("settings", "timing"):
                 yield from _check_timing(self._directory, new.settings)
 

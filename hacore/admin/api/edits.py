@@ -5,7 +5,6 @@ With ``dry_run``, a method makes the same checks and returns the same result, bu
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -28,7 +27,6 @@ from hacore.admin.api.cluster_file import (
     parse_tables,
     read_cluster_file,
     read_tables,
-    to_tables,
 )
 from hacore.admin.api.configuration import (
     Configuration,
@@ -37,14 +35,13 @@ from hacore.admin.api.configuration import (
     apply_options,
     changed_start_settings,
     check_rules_are_followed,
-    configure,
     count_change,
     list_newly_managed,
     read_valid,
     restore_configuration,
     write_configuration,
 )
-from hacore.admin.api.control import Operation, follow, queue_command
+from hacore.admin.api.control import Operation, follow
 from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
@@ -88,9 +85,7 @@ RESTARTABLE_STATES = frozenset({"started", "freeze"})
 ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
-START_REFUSALS = frozenset(
-    {WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.STOP_QUEUED, WarningCode.SHUT_DOWN}
-)
+START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.SHUT_DOWN})
 """The conditions under which the requested state started would not start a service."""
 NOT_ADMITTED = "no master has admitted its new configuration yet"
 
@@ -212,7 +207,7 @@ def apply_edits(
     files: list[ClusterFile] = []
 
     def merge(snapshot: Snapshot, old: Configuration) -> Configuration:
-        stored = to_tables(*old)
+        stored = old.to_tables()
         merged = merge_tables(before, after, stored)
         changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
         files.append(parse_tables({**merged, "services": changed}))
@@ -251,7 +246,7 @@ def _merge_file(
     kept, changes = old, file.settings
     if prune:
         unpruned = {sid: resource for sid, resource in old.services.items() if sid in spared}
-        kept = Configuration(replace(old.settings, fencing={}), unpruned, {})
+        kept = Configuration(replace(old.settings, fencing={}), unpruned, {}, old.nodes)
         stored_names = [name for name in dump(old.settings) if name not in {"timing", "fencing"}]
         stored_names += [f"timing.{name}" for name in old.settings.timing]
         changes = dict.fromkeys(stored_names) | changes
@@ -261,7 +256,9 @@ def _merge_file(
         if restart and _is_outdated(view, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         services[sid] = resource
-    new = Configuration(_merge_settings(directory, kept.settings, changes), services, kept.rules | file.rules)
+    new = Configuration(
+        _merge_settings(directory, kept.settings, changes), services, kept.rules | file.rules, old.nodes
+    )
     check_file(snapshot, file, new)
     return new.with_fence_devices({node: group_levels(devices) for node, devices in file.fence_devices.items()})
 
@@ -327,8 +324,6 @@ def _warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Conditio
     newly_managed, before = set(list_newly_managed(revision)), ClusterView(revision.snapshot, time_of_day_s())
     redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
     for sid, codes in advice.items():
-        if new[sid].state == "started":
-            codes.append(WarningCode.STOP_QUEUED)
         if sid in newly_managed or (sid in redefined and _is_search_needed(before, sid, new[sid])):
             codes.append(WarningCode.NODES_UNCHECKED)
     return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice, redefined)
@@ -373,8 +368,8 @@ def add(
     """
     if ips or disks:
         sid, options = add_group_members(check_sid(sid), options, ips, disks)
-    wanted = configure(check_sid(sid), Resource("" if node is None else check_node(node)), options, is_new=True)
-    revision = write_configuration(cluster, partial(insert_service, sid, wanted), dry_run=dry_run)
+    wanted = apply_options(Resource("" if node is None else check_node(node)), options)
+    revision = write_configuration(cluster, partial(insert_service, check_sid(sid), wanted), dry_run=dry_run)
     added, warnings = revision.new.services[sid], revision.warnings
     if dry_run:
         warnings += _warn_of_services(revision, [sid])
@@ -506,7 +501,7 @@ def change_service(
 ) -> Configuration:
     """Return the configuration with a service changed. Without ``check``, the master's search for it is waived."""
     current = get_configured(old.services, sid)
-    new = _update_version(current, configure(sid, current, options), restart=restart)
+    new = _update_version(current, apply_options(current, options), restart=restart)
     if not check and _needs_admission(snapshot, sid, options):
         new = replace(new, searched_version=new.version)
     return old.with_service(sid, new)
@@ -602,7 +597,7 @@ def _request_member_state(cluster: StoreConnection, sid: str, member: str, state
     def request(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_managed(snapshot, sid)
         stopped = {*resource.stopped_members, name} if state == "stopped" else {*resource.stopped_members} - {name}
-        new = configure(sid, resource, {"stopped_members": sorted(stopped)})
+        new = replace(resource, stopped_members=sorted(stopped))
         if state == "started":
             _require_enabled(sid, new, name)
         return old.with_service(sid, new)
@@ -673,43 +668,21 @@ def restart(cluster: StoreConnection, sid: str, *, member: str | None = None, dr
     return Applied(cluster, goal, "the restart is still requested", warnings, _revision=revision)
 
 
-def stop(
-    cluster: StoreConnection,
-    sid: str,
-    *,
-    kill_after_s: float | None = None,
-    member: str | None = None,
-    dry_run: bool = False,
-) -> Applied:
-    """Request the state stopped. The service is killed after ``kill_after_s``, by default after its stop timeout.
+def stop(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+    """Request the state stopped; done when the service has ended. It is killed after its stop timeout.
 
     A service that is already requested to be stopped or disabled keeps that state. With ``member``, stop only that
     member of a group, and the later ones unless it is optional.
     """
-    from hacore.services import stop_timeout_s
-
-    if kill_after_s == math.inf:
-        raise ArgumentError("kill_after_s must be finite")
     if member is not None:
-        if kill_after_s is not None:
-            raise ArgumentError(f"a member stops with its own timeout; see stop_timeout_s in `hacore config {sid}`")
         return _request_member_state(cluster, sid, member, "stopped", dry_run=dry_run)
 
     def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_managed(snapshot, sid)
         return old.with_service(sid, replace(resource, state="stopped")) if resource.state == "started" else old
 
-    def make_command(snapshot: Snapshot) -> str:
-        resource = get_managed(snapshot, sid)
-        timeout_s = stop_timeout_s(sid, resource.config) if kill_after_s is None else kill_after_s
-        return f"stop {sid} {math.ceil(timeout_s)}"
-
-    # The master writes this edit, because only a command can carry the timeout.
-    revision = write_configuration(cluster, request_stop, dry_run=True)
-    if dry_run:
-        return _conclude(cluster, revision)
-    queued = queue_command(cluster, make_command, partial(goals.stop_progress, sid))
-    return Applied(**vars(queued), _revision=revision)
+    revision = write_configuration(cluster, request_stop, dry_run=dry_run)
+    return Applied(cluster, partial(goals.stop_progress, sid), _advise_waiting(sid), _revision=revision)
 
 
 # ---------------------------------------------------------------------------------------------- removing a service

@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hacore.admin.api.arguments import require_member
-from hacore.admin.api.store_access import StoreConnection, read, update
+from hacore.admin.api.configuration import Configuration, check_node_names, refuse_pair, write_configuration
+from hacore.admin.api.store_access import StoreConnection, read
+from hacore.admin.explain.conditions import Condition
 from hacore.admin.explain.findings import Finding, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATUS, Settings, check_node, members_of
-from hacore.core.errors import InvalidInputError, RefusedError
-from hacore.core.manager.dry_run import check_node_can_leave
+from hacore.core.documents.schema import Settings, members_of
+from hacore.core.errors import RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot
@@ -29,7 +30,7 @@ class Membership(NamedTuple):
     """The nodes of a cluster after a change, and warnings with the codes of ``hacore doctor``."""
 
     nodes: list[str]
-    warnings: Sequence[Finding] = ()
+    warnings: Sequence[Finding | Condition] = ()
 
 
 def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, float]) -> Membership:
@@ -54,54 +55,42 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
     return Membership(list(nodes), warnings)
 
 
-def check_node_names(nodes: Sequence[str]) -> None:
-    """Raise InvalidInputError for an invalid or repeated name."""
-    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
-        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
-
-
 def members(cluster: StoreConnection) -> list[str]:
     """Return the names of the nodes."""
     return members_of(read(cluster.store))
 
 
-def add_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
+def add_member(cluster: StoreConnection, node: str) -> Membership:
     """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
-    from hacore.admin.api.store_checks import check_corosync
 
-    check_node(node)
-    warnings = refuse_failures(check_corosync(cluster.directory))
-
-    def change(snapshot: Snapshot) -> list[str]:
-        _refuse_pair(snapshot)
-        if node in members_of(snapshot):
+    def append(_: Snapshot, old: Configuration) -> Configuration:
+        if node in old.nodes:
             raise RefusedError(f"{node} is already a node of this cluster")
-        return [*members_of(snapshot), node]
+        return old._replace(nodes=[*old.nodes, node])
 
-    return Membership(update(cluster.store, MEMBERS, change, dry_run=dry_run), warnings)
+    revision = write_configuration(cluster, append)
+    return Membership(revision.new.nodes, revision.warnings)
 
 
-def remove_member(cluster: StoreConnection, node: str, *, dry_run: bool = False) -> Membership:
+def remove_member(cluster: StoreConnection, node: str) -> Membership:
     """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
 
     Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
     """
-    _refuse_pair(read(cluster.store))
-    if node not in (nodes := members(cluster)) and _remove_etcd_member(cluster.directory, node, dry_run=dry_run):
+    refuse_pair(read(cluster.store))
+    if node not in (nodes := members(cluster)) and _remove_etcd_member(cluster.directory, node):
         return Membership(nodes)
 
-    def change(snapshot: Snapshot) -> list[str]:
+    def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
         require_member(snapshot, node)
-        check_node_can_leave(snapshot, node)
-        return [member for member in members_of(snapshot) if member != node]
+        return old._replace(nodes=[member for member in old.nodes if member != node])
 
-    depends_on = (RESOURCES, RULES, STATUS, agent_lock_key(node))
-    nodes = update(cluster.store, MEMBERS, change, depends_on, dry_run=dry_run)
-    _remove_etcd_member(cluster.directory, node, dry_run=dry_run)
+    nodes = write_configuration(cluster, drop, depends_on=(agent_lock_key(node),)).new.nodes
+    _remove_etcd_member(cluster.directory, node)
     return Membership(nodes)
 
 
-def _remove_etcd_member(directory: Path, name: str, *, dry_run: bool) -> bool:
+def _remove_etcd_member(directory: Path, name: str) -> bool:
     """Remove the etcd member with this name if it no longer runs, and return whether there was such a member."""
     if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
         return False
@@ -114,15 +103,9 @@ def _remove_etcd_member(directory: Path, name: str, *, dry_run: bool) -> bool:
     admin = open_admin(directory, load_backend(directory).endpoints)
     for member in admin.list_members():
         if member.name == name and not is_listening(find_host(member.peer_url)):
-            if not dry_run:
-                admin.remove(member.id)
+            admin.remove(member.id)
             return True
     return False
-
-
-def _refuse_pair(snapshot: Snapshot) -> None:
-    if snapshot[PAIR_KEY].value:
-        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
 
 
 def check_member(cluster: StoreConnection, node: str) -> None:

@@ -88,7 +88,7 @@ def check_redundancy(
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
     fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
     settings = replace(convert(file.settings, Settings), fencing=fencing)
-    configuration = place(empty, Configuration(settings, file.services, file.rules))
+    configuration = place(empty, Configuration(settings, file.services, file.rules, file.nodes))
     check_file(empty, file, configuration)
     check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), locate)
     for sid, resource in file.services.items():

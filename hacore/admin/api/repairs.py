@@ -6,9 +6,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from hacore.admin.api.arguments import check_arguments, require_member
-from hacore.admin.api.configuration import Configuration, Revision, check_rule_ids, check_rules_are_followed
-from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked, update
+from hacore.admin.api.configuration import READ_KEYS, ChangeChecks, Configuration, Revision
+from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
     NEVER_DELETED,
@@ -20,16 +22,22 @@ from hacore.admin.explain.document_repair import (
 )
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
-from hacore.core.documents.rules import rules_of
-from hacore.core.documents.schema import DYNAMIC_STATS, NOT_RUNNING_STATES, RULES, STATIC_STATS, STATUS, status_of
+from hacore.core.documents.schema import (
+    DYNAMIC_STATS,
+    NOT_RUNNING_STATES,
+    RESOURCES,
+    STATIC_STATS,
+    STATUS,
+    status_of,
+)
 from hacore.core.documents.validation import DocumentFilter, type_of
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
-from hacore.core.manager.dry_run import check_change, with_documents
+from hacore.core.manager.dry_run import with_documents
+from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.history.history_store import commit_change, record_command
-from hacore.node.stores import Store
 from hacore.proxmox.backend import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.proxmox.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 
@@ -39,12 +47,11 @@ class Documents:
     """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
 
     Methods raise NotFoundError if there is no such document or part. Changes raise InvalidInputError if another part
-    would become invalid, and RefusedError if the other methods of the API would refuse the change, too. With
-    ``dry_run``, they make only these checks.
+    would become invalid, and RefusedError if the other methods of the API would refuse the change, too.
     """
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
+    def __init__(self, cluster: StoreConnection) -> None:
+        self._directory, self._store = cluster.directory, cluster.store
 
     def list_keys(self) -> list[str]:
         """Return the keys of all documents, sorted."""
@@ -55,11 +62,11 @@ class Documents:
         document = _get_document(read_unchecked(self._store), key)
         return get_part(document if secrets else mask_document(key, document), path)
 
-    def delete(self, key: str, path: tuple[str, ...] = (), *, dry_run: bool = False) -> None:
+    def delete(self, key: str, path: tuple[str, ...] = ()) -> None:
         """Delete a document or a part of it."""
-        self.replace(key, path, REMOVED, dry_run=dry_run)
+        self.replace(key, path, REMOVED)
 
-    def replace(self, key: str, path: tuple[str, ...], value: JSON, *, dry_run: bool = False) -> None:
+    def replace(self, key: str, path: tuple[str, ...], value: JSON) -> None:
         """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
@@ -76,23 +83,31 @@ class Documents:
         invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
-        if all(part.path for part in invalid_before):  # otherwise the change repairs a whole document
-            before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
-            check_change(before, after, describe_service)
-            if key == RULES:
-                old = Configuration.from_snapshot(before)
-                revision = Revision(before, old, old._replace(rules=rules_of(after)))
-                check_rule_ids(revision)
-                check_rules_are_followed(revision)
-        if dry_run:
-            return
-        answer = commit_change(self._store, seen, {key: new})
+        before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
+        old, edited = Configuration.from_snapshot(before), Configuration.from_snapshot(after)
+        ChangeChecks(self._directory).run(Revision(before, _add_repaired_services(seen, old, edited), edited))
+        locks = (agent_lock_key(node) for node in old.nodes if node not in edited.nodes)
+        answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
                 f"the store did not answer: {answer.reason}; see `hacore document show {key}`; {OUTAGE_ADVICE}"
             )
         if not isinstance(answer, Committed):
-            raise StoreUnavailableError(f"'{key}' was changed meanwhile; nothing was changed, try again")
+            raise StoreUnavailableError("the cluster has changed meanwhile; nothing was written, try again")
+
+
+def _add_repaired_services(seen: Snapshot, old: Configuration, new: Configuration) -> Configuration:
+    """Return ``old`` with the unreadable services whose repair keeps their definition, in the state ignored.
+
+    So they pass the guards for a service that comes under management, but an old mistake in the definition does not
+    block the repair.
+    """
+    stored = seen[RESOURCES].value
+    for sid in new.services.keys() - old.services.keys():
+        entry = stored.get(sid) if isinstance(stored, dict) else None
+        if isinstance(entry, dict) and entry.get("config", {}) == new.services[sid].config:
+            old = old.with_service(sid, replace(new.services[sid], state="ignored"))
+    return old
 
 
 def _get_document(snapshot: Snapshot, key: str) -> JSON:

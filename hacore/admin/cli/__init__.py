@@ -26,7 +26,7 @@ class LazyCommand(NamedTuple):
     """Its line in `hacore --help`, which must equal its ``short_help`` unless its neighbours share the line."""
 
 
-_RUN = "Start a service, or stop it within a given time."
+_RUN = "Start or stop a service."
 _ARM = "Release all watchdogs for work on the network; undo that."
 _BACKUP = "Save the cluster in a file; rebuild it from that file."
 

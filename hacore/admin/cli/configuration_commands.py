@@ -431,31 +431,24 @@ def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
 @click.argument("key")
 @_path_argument
 @click.argument("value")
-@dry_run_option
-def set_part(key: str, path: tuple[str, ...], value: str, dry_run: bool) -> None:
+def set_part(key: str, path: tuple[str, ...], value: str) -> None:
     """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
 
-    Refused if the document has other invalid parts afterwards than before. Also refused if two services would manage
-    the same thing, or if a service or node may not be removed or moved now.
+    Refused if the document has other invalid parts afterwards than before. Also refused if `hacore set`,
+    `hacore settings set` or `hacore member` would refuse the same change.
     """
     try:
         parsed = parse_json(value)
     except (ValueError, RecursionError):
         parsed = value
-    open_cluster().documents().replace(key, path, parsed, dry_run=dry_run)
-    _report_part(key, path, "replaced", dry_run=dry_run)
-
-
-def _report_part(key: str, path: tuple[str, ...], effect: str, *, dry_run: bool) -> None:
-    result = f"would be {effect}; nothing was written" if dry_run else effect
-    click.echo(f"{' '.join((key, *path))}: {result}")
+    open_cluster().documents().replace(key, path, parsed)
+    click.echo(f"{' '.join((key, *path))}: replaced")
 
 
 @document.command(short_help="Delete a part of a document.")
 @click.argument("key")
 @_path_argument
-@dry_run_option
-def delete(key: str, path: tuple[str, ...], dry_run: bool) -> None:
+def delete(key: str, path: tuple[str, ...]) -> None:
     """Delete the part of the document KEY at PATH, or the whole document. A deleted setting has its default.
 
     The documents resources, members and manager/status can only be replaced, because hacore would forget all services
@@ -464,8 +457,8 @@ def delete(key: str, path: tuple[str, ...], dry_run: bool) -> None:
     If the record of a service is deleted from manager/status, the service is managed like a new one, on its configured
     node. Make sure that it runs on no other node.
     """
-    open_cluster().documents().delete(key, path, dry_run=dry_run)
-    _report_part(key, path, "deleted", dry_run=dry_run)
+    open_cluster().documents().delete(key, path)
+    click.echo(f"{' '.join((key, *path))}: deleted")
 
 
 @document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")

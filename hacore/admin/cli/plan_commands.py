@@ -10,23 +10,19 @@ import signal
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial, wraps
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import click
 
 from hacore.admin.api.cluster import Planner
-from hacore.admin.api.configuration import RequestedState
 from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
 from hacore.admin.api.edits import Applied
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
-from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument, service_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, yes_option
 from hacore.admin.cli.output import format_columns, print_answer, print_json, progress_bar
-from hacore.core.documents.redaction import hide_document
-from hacore.core.documents.rules import parse_rules
-from hacore.core.documents.schema import REQUESTED_STATES, DocumentError, dump
+from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
 
@@ -43,9 +39,7 @@ Commands that change the configuration, such as `hacore set`, have --dry-run ins
 Examples:
   hacore plan node-down node1
   hacore plan migrate proc:web node2
-  hacore plan rule new-rules.json --json
   hacore plan failures cluster.toml --nodes 2
-  hacore plan documents > now.json; hacore plan node-down node1 --status now.json
 
 \b
 Exit codes: 0 possible; 1 a command would be refused, or a service would have no node or be left behind;
@@ -69,19 +63,12 @@ def plan() -> None:
 
 
 def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
-    """Turn a function that gets a planner and returns a plan into a command with --status and --json."""
+    """Turn a function that gets a planner and returns a plan into a command with --json."""
 
-    @click.option(
-        "--status",
-        "source",
-        type=click.File(),
-        metavar="FILE",
-        help="Use the documents in FILE instead of the cluster's.",
-    )
     @json_option
     @wraps(preview)
-    def command(source: IO[str] | None, as_json: bool, **arguments: Any) -> None:
-        plan = preview(_load_planner(source) if source else open_cluster().plan(), **arguments)
+    def command(as_json: bool, **arguments: Any) -> None:
+        plan = preview(open_cluster().plan(), **arguments)
         if as_json:
             print_json(dump_plan(plan))
         else:
@@ -125,32 +112,6 @@ def relocate(planner: Planner, sid: str, node: str) -> Plan:
     return planner.relocate(sid, node)
 
 
-@plan.command(short_help="Preview a new requested state of a service.")
-@service_argument
-@click.argument("state", type=click.Choice(list(REQUESTED_STATES)))
-@_prints_plan
-def service(planner: Planner, sid: str, state: RequestedState) -> Plan:
-    """Preview what happens if the requested state of a service becomes STATE."""
-    return planner.state(sid, state)
-
-
-@plan.command(short_help="Preview a new service.")
-@service_argument
-@node_argument
-@_prints_plan
-def add(planner: Planner, sid: str, node: str) -> Plan:
-    """Preview what happens if a service is added on NODE with the requested state started."""
-    return planner.add(sid, node)
-
-
-@plan.command(short_help="Preview new placement rules.")
-@click.argument("rules", type=click.File(), metavar="FILE")
-@_prints_plan
-def rule(planner: Planner, rules: IO[str]) -> Plan:
-    """Preview what happens if the rules in FILE are added (JSON: rules by id, or a list of rules with ids)."""
-    return planner.rules(parse_rules(_parse_json(rules), rules.name))
-
-
 @plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
 @cluster_file_argument
 @click.option(
@@ -188,27 +149,6 @@ def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
         yield "assumed: the nodes are a pair, of which either takes over; otherwise set store_members in the file"
     elif result.is_store_assumed:
         yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
-
-
-@plan.command(short_help="Print the cluster's documents, for --status.")
-def documents() -> None:
-    """Print the cluster's documents as JSON, for --status. Values that may be secret are hidden."""
-    seen = read_unchecked(open_cluster().store)
-    print_json({key: hide_document(key, document.value) for key, document in sorted(seen.documents.items())})
-
-
-def _parse_json(source: IO[str]) -> JSON:
-    try:
-        return json.load(source)
-    except (ValueError, RecursionError) as problem:
-        raise DocumentError(f"{source.name} is not valid JSON: {problem}") from None
-
-
-def _load_planner(source: IO[str]) -> Planner:
-    values = _parse_json(source)
-    if not isinstance(values, dict):
-        raise DocumentError(f"{source.name} is not an object of documents by key, as `hacore plan documents` prints it")
-    return Planner.from_documents(values)
 
 
 def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:

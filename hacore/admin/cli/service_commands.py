@@ -382,20 +382,15 @@ def restart(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -
     report_change(restarted, f"{_name_subject(sid, member)}: restart requested", wait_s, dry_run=dry_run)
 
 
-@click.command(short_help="Stop a service within a given time.")
+@click.command(short_help="Stop a service.")
 @service_argument
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.IntRange(0),
-    metavar="SECONDS",
-    help="Time to stop before the service is killed; 0 kills it immediately. Default: its configured stop timeout.",
-)
 @member_option
 @wait_option
 @dry_run_option
-def stop(sid: str, member: str | None, timeout_s: int | None, wait_s: float | None, dry_run: bool) -> None:
+def stop(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
     """Stop a service; its requested state becomes stopped.
+
+    It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
 
     If its node fails, the service is assigned to another node, but not started. Start it again with
     `hacore start SERVICE`.
@@ -407,12 +402,11 @@ def stop(sid: str, member: str | None, timeout_s: int | None, wait_s: float | No
     \b
     Examples:
       hacore stop proc:web
-      hacore stop proc:web --timeout 120 --wait 130
+      hacore stop proc:web --wait 30
       hacore stop group:pbx --member fail2ban
     """
-    stopped = open_cluster().stop(sid, kill_after_s=timeout_s, member=member, dry_run=dry_run)
-    text = f"{member} of {sid}: requested state stopped" if member else ""
-    report_change(stopped, text, wait_s, dry_run=dry_run)
+    stopped = open_cluster().stop(sid, member=member, dry_run=dry_run)
+    report_change(stopped, f"{_name_subject(sid, member)}: requested state stopped", wait_s, dry_run=dry_run)
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.

@@ -26,7 +26,7 @@ from hacore.admin.api.watchdog_checks import (
     run_reset_test,
 )
 from hacore.admin.cli.api_calls import open_cluster
-from hacore.admin.cli.options import dry_run_option, json_option, needs_extra, preset_option, timing_option, yes_option
+from hacore.admin.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
 from hacore.admin.cli.output import format_columns, print_answer, print_json
 from hacore.admin.cli.status_commands import print_warnings
 from hacore.admin.machine.processes import handle_signals
@@ -135,25 +135,23 @@ def member() -> None:
 
 @member.command()
 @click.argument("node")
-@dry_run_option
-def add(node: str, dry_run: bool) -> None:
+def add(node: str) -> None:
     """Add NODE to the cluster. Start hacore on it afterwards.
 
     On pmxcfs, join the Proxmox VE cluster first. corosync's timeouts grow with each node, and this command refuses a
     timing that has become too short for them.
     """
-    print_membership(open_cluster().add_member(node, dry_run=dry_run), dry_run=dry_run)
+    print_membership(open_cluster().add_member(node))
 
 
 @member.command()
 @click.argument("node")
-@dry_run_option
-def remove(node: str, dry_run: bool) -> None:
+def remove(node: str) -> None:
     """Remove NODE from the cluster. This is refused while services may run on it.
 
     Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off.
     """
-    print_membership(open_cluster().remove_member(node, dry_run=dry_run), dry_run=dry_run)
+    print_membership(open_cluster().remove_member(node))
 
 
 @member.command(short_help="Make this machine NODE, in place of one that is off.")
@@ -197,13 +195,12 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
     click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
 
 
-def print_membership(membership: Membership, as_json: bool = False, *, dry_run: bool = False) -> None:
+def print_membership(membership: Membership, as_json: bool = False) -> None:
     if not as_json:
-        print_warnings(membership.warnings)
+        for warning in membership.warnings:
+            click.echo(f"warning: {warning.text}", err=True)
     answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
-    nodes = ", ".join(membership.nodes)
-    text = f"the cluster would have the nodes {nodes}; nothing was written" if dry_run else f"cluster nodes: {nodes}"
-    print_answer(answer, [text], as_json)
+    print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)
 
 
 CREATE_HELP = """\

@@ -268,8 +268,6 @@ class WarningCode(StrEnum):
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
     LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `apply`: the service has data that other nodes cannot use, so its recovery fails or loses data."""
-    STOP_QUEUED = auto(), Subject.SERVICE, Severity.ADVICE
-    """`change`: a queued stop will override the requested state `started`."""
     WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
     """`migrate`, `relocate`: the service will move on to a preferred node."""
     RECOVERED_INSTEAD = auto(), Subject.SERVICE, Severity.ADVICE
@@ -983,10 +981,6 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
     if service.unmonitored == "no process":
         problem = f"{sid} is not monitored, because it has no process"
         yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-cmd COMMAND`")
-    is_stop_queued = any(command.is_stop and sid in command.text.split() for command in view.commands)
-    if is_stop_queued and service.state != "error":
-        remedy = f"run `hacore start {sid}` when `hacore status` no longer lists it"
-        yield Condition(WarningCode.STOP_QUEUED, sid, f"a stop of {sid} is still queued", remedy)
 
 
 def _check_node_reports(view: ClusterView) -> Iterator[Condition]:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.cluster import Planner
+from hacore.admin.api.configuration import Configuration, Revision
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import CHECKS_REPORT
@@ -281,7 +282,8 @@ def test_plan_assumes_that_a_new_check_passes() -> None:
     cluster = SimulatedCluster()
     snapshot = cluster.sim.store.read(("",))
     rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
-    assert Planner(snapshot).rules(rules).nodes[APP] == "n2"
+    old = Configuration.from_snapshot(snapshot)
+    assert Revision(snapshot, old, old.with_rules(rules)).plan.nodes[APP] == "n2"
 
 
 @slow

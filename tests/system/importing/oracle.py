@@ -106,7 +106,7 @@ class ImportedCluster:
             Path(directory, "file").write_text(result.render())
             file = read_cluster_file(Path(directory, "file"))
         empty = Snapshot({MEMBERS: Document(file.nodes, 1)}, 1)
-        configuration = place(empty, Configuration(Settings(**file.settings), file.services, file.rules))
+        configuration = place(empty, Configuration(Settings(**file.settings), file.services, file.rules, file.nodes))
         self.parts = {sid: tuple(service.part_ids() or [sid]) for sid, service in file.services.items()}
         for module in (cluster_state, simulated_host):  # the simulator's own groups all have the same members
             patch.setattr(module, "list_parts", self.parts.__getitem__)

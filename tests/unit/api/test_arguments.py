@@ -23,8 +23,6 @@ from tests.unit.cli.fake_cluster import FakeCluster
         "api.change('proc:web', command='true', check=None)",
         "api.remove('proc:web', if_running='Stop')",
         "api.remove('proc:web', if_running='stop', timeout_s='1')",
-        "api.stop('proc:web', kill_after_s=-0.5)",
-        "api.stop('proc:web', kill_after_s=inf)",
         "api.change_settings({}).wait(nan)",
         "api.change_settings(None)",
         "api.add_rule('home', None)",
@@ -32,8 +30,8 @@ from tests.unit.cli.fake_cluster import FakeCluster
         "api.plan().node_down(None)",
         "api.why().fenced(None)",
         "api.documents().delete('settings', '')",
-        "api.documents().replace('resources', ('proc:web', 'config', 'ports'), {80})",
-        "api.documents().replace('resources', ('proc:web', 'config', 'weight'), nan)",
+        "api.documents().replace('resources', ('proc:web', 'ports'), {80})",
+        "api.documents().replace('resources', ('proc:web', 'weight'), nan)",
     ],
 )
 def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeCluster, call: str) -> None:

@@ -58,11 +58,9 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (InvalidInputError, lambda api: api.change(WEB, state="running")),
         (InvalidInputError, lambda api: api.change(WEB, settings={"directory": object()})),
         (InvalidInputError, lambda api: api.change(WEB, secrets={"environment.A": "password"})),
-        (InvalidInputError, lambda api: api.stop(WEB, kill_after_s=-1)),
         (InvalidInputError, lambda api: api.disarm("maybe")),
         (InvalidInputError, lambda api: api.change_settings({"fencing": {}})),
         (InvalidInputError, lambda api: api.change_settings({"timing.lock_ttl_s": 1})),
-        (InvalidInputError, lambda api: api.plan().state(WEB, "running")),
         (NotFoundError, lambda api: api.add(NEW, "node9", command="x")),
         (NotFoundError, lambda api: api.change(NEW, comment="x")),
         (NotFoundError, lambda api: api.config("web")),
@@ -174,8 +172,6 @@ def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
 
 
 def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) -> None:
-    api.stop(WEB)
-    assert codes(api.change(WEB, state="started")) == ["stop_queued"]
     cluster.put(STATUS, {"services": {WEB: {"state": "error", "node": "node1", "request_id": "1"}}})
     assert codes(api.change(WEB, state="started")) == ["service_error"]
     assert codes(api.change(WEB, state="disabled")) == []

@@ -1,9 +1,12 @@
 """`hacore document` follows the rules of the other commands, and `status` and `doctor` explain conflicts."""
 
 import json
+from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
+from tests.unit.api.test_disk_conflicts import NBD, RBD, write_guest
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster
 
 SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}
@@ -29,10 +32,48 @@ def running_services(cluster: FakeCluster) -> None:
         ("set resources unit:db node node3", "unit:db may be running on node2"),
         ("delete members 0", "node1 still has services"),
         ("delete members 2", "node3 is online"),
+        ('set members ["node1","node2","node3","node3"]', "nodes given twice: node3"),
+        ('set members ["node1","node2","node3","Node4"]', "bad node name"),
+        ('set resources unit:new {"node":"node9"}', "node9 is not a node of this cluster"),
+        ('set resources unit:db config {"unknown":1}', "unknown"),
+        ('set resources unit:db health {"tcp":"no-port"}', "the health check of unit:db"),
+        ('set settings timing {"lock_ttl_s":1}', "unsafe"),
+        ('set settings fencing {"node1":[[{"agent":"fence_absent"}]]}', "fence_absent"),
     ],
 )
 def test_unsafe_change_of_a_document_is_refused(cluster: FakeCluster, command: str, problem: str) -> None:
     assert problem in cluster.run_refused("document", *command.split())
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_guest_cannot_get_the_disk_of_another(cluster: FakeCluster, tmp_path: Path, is_readable: bool) -> None:
+    """A service that is unreadable is not managed, so the repair that ends this is checked instead."""
+    disks = {"a": RBD, "b": NBD.format("one", "")}
+    guests = {
+        f"libvirt:{name}": {"node": "node1", "config": {"file": write_guest(tmp_path, name, disk)}}
+        for name, disk in disks.items()
+    }
+    guests["libvirt:b"]["state"] = "started" if is_readable else "on"
+    cluster.put(RESOURCES, SERVICES | guests)
+    (other := tmp_path / "other").mkdir()
+    words = ["config", "file", write_guest(other, "b", RBD)]
+    if not is_readable:
+        cluster.run_ok("document", "set", RESOURCES, "libvirt:b", *words)
+        words = ["state", "started"]
+    assert "would destroy its data" in cluster.run_refused("document", "set", RESOURCES, "libvirt:b", *words)
+
+
+def test_pair_keeps_its_nodes(cluster: FakeCluster) -> None:
+    cluster.write(**{MEMBERS: NODES[:2], PAIR_KEY: True})
+    assert "a pair always has" in cluster.run_refused("document", "set", MEMBERS, json.dumps(NODES))
+
+
+def test_documents_are_repaired_one_after_the_other(cluster: FakeCluster) -> None:
+    cluster.write(**{RESOURCES: "damaged", MEMBERS: 7, SETTINGS: {"timing": {"lock_ttl_s": 1}}})
+    cluster.run_ok("document", "set", RESOURCES, json.dumps(SERVICES))
+    cluster.run_ok("document", "set", MEMBERS, json.dumps(NODES))
+    cluster.run_ok("document", "delete", SETTINGS, "timing")
+    assert cluster.run_json("status")["invalid"] == []
 
 
 def test_service_is_not_deleted_during_fencing(cluster: FakeCluster) -> None:

@@ -393,13 +393,6 @@ def test_check_fails_for_rules_that_would_not_be_followed(cluster: FakeCluster, 
     assert "names no nodes" in cluster.run_refused("plan", "failures", write(WEB))
 
 
-@pytest.mark.parametrize("mistake", [{"strict": "true"}, {"stric": True}])
-def test_saved_documents_with_a_mistake_are_refused(cluster: FakeCluster, write: Write, mistake: JSON) -> None:
-    rule = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"a": 1}, **mistake}
-    path = write(json.dumps({"members": ["a", "b"], "resources": {"proc:a": resource("a")}, "rules": {"pin": rule}}))
-    assert "stric" in cluster.run_refused("plan", "node-down", "a", "--status", path)
-
-
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:
     assert "not checked" not in cluster.run_ok("plan", "failures", write(NODES + WEB))
     path = write(f'{NODES}[services."group:a".config]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')

@@ -140,7 +140,7 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
         "settings --json",
         "status --json",
     )
-    documents = ("plan documents", "document show resources", "document show settings fencing")
+    documents = ("document show resources", "document show settings fencing")
     for words in (*commands, *documents, "document show resources proc:a config environment"):
         assert "s3cret" not in cluster.run_ok(*words.split()), words
     assert cluster.run_json("config")["proc:a"]["config"]["parameters"] == {"password": "***", "port": 1}

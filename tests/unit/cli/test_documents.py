@@ -129,7 +129,7 @@ def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPa
             populated_cluster.directory, "set", "proc:web", "--state", "stopped"
         )
         assert "'commands' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "stop", "proc:web"
+            populated_cluster.directory, "relocate", "proc:web", "node2"
         )
         populated_cluster.run_ok("status")
     assert populated_cluster.snapshot() == before

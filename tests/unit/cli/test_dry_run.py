@@ -37,9 +37,6 @@ def configured(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyP
         ("settings set scheduler=static --wait 60", "scheduler"),
         ("fencing add node2 fence_fake --set plug=2", "add fence_devices node2"),
         ("fencing remove node1", "remove fence_devices node1"),
-        ("member add node4", "node1, node2, node3, node4"),
-        ("document set settings scheduler static", "settings scheduler: would be replaced"),
-        ("document delete rules home", "rules home: would be deleted"),
     ],
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:
@@ -64,21 +61,10 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
         "settings set timing.lock_ttl_s=1",
         "fencing add node2 fence_fake --set plug=1",
         "fencing remove node2",
-        "member add node1",
-        "member remove node1",
-        "document set settings scheduler fastest",
-        "document delete resources",
     ],
 )
 def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str) -> None:
     assert configured.run_refused(*words.split(), "--dry-run") == configured.run_refused(*words.split())
-
-
-def test_dry_run_of_a_removal_keeps_the_member(configured: FakeCluster) -> None:
-    configured.run_ok("member", "add", "node4")
-    before = configured.snapshot()
-    assert "node1, node2, node3; nothing" in configured.run_ok("member", "remove", "node4", "--dry-run")
-    assert configured.snapshot() == before
 
 
 def test_removed_service_leaves_its_rules(configured: FakeCluster) -> None:

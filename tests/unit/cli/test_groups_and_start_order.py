@@ -22,8 +22,6 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
     assert "at once" in cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
-    cluster.run_ok("stop", "group:shop")
-    assert cluster.queued_commands()[-1] == "stop group:shop 15"
     assert "--set app=" in cluster.run_refused("set", "group:shop", "--members", "unit:redis")
     cluster.run_ok("set", "group:shop", "--members", "unit:redis", "--set", "app=")
     assert cluster.value(RESOURCES)["group:shop"]["config"].keys() == {"members", "redis"}

@@ -1,7 +1,6 @@
 """hacore plan."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -29,14 +28,10 @@ def two_service_cluster(cluster: FakeCluster) -> FakeCluster:
         ),
         ("relocate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
         ("migrate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
-        ("service proc:a stopped", ["service proc:a is stopped on node1"]),
-        ("service proc:a ignored", ["service proc:a is removed"]),
-        ("add proc:c node3", ["service proc:c is added", "service proc:c runs on node3"]),
-        ("service proc:a started", ["nothing would change"]),
     ],
 )
 def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answer: list[str]) -> None:
-    before = two_service_cluster.run_ok("plan", "documents")
+    before = two_service_cluster.snapshot()
     assert (
         answer
         == [
@@ -45,7 +40,7 @@ def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answ
             if "recovery" not in line
         ][: len(answer)]
     )
-    assert two_service_cluster.run_ok("plan", "documents") == before
+    assert two_service_cluster.snapshot() == before
 
 
 def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) -> None:
@@ -59,32 +54,12 @@ def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) 
     ]
 
 
-def test_plan_with_saved_documents(two_service_cluster: FakeCluster, tmp_path: Path) -> None:
-    saved = tmp_path / "saved.json"
-    saved.write_text(two_service_cluster.run_ok("plan", "documents"))
-    two_service_cluster.put(RESOURCES, {})
-    assert "proc:a" in two_service_cluster.run_ok("plan", "node-down", "node1", "--status", str(saved))
-    assert two_service_cluster.run_ok("plan", "node-down", "node1") == "nothing would change\n"
-
-
-def test_plan_of_rules_as_json(two_service_cluster: FakeCluster, tmp_path: Path) -> None:
-    rules = tmp_path / "rules.json"
-    rules.write_text(
-        '[{"id": "near", "type": "resource-affinity", "resources": ["proc:a", "proc:b"], "affinity": "positive"}]'
-    )
-    answer = json.loads(two_service_cluster.run_ok("plan", "rule", str(rules), "--json"))
-    assert [event["sid"] for event in answer["events"] if event.get("to") == "relocate"] == ["proc:a"]
-    assert (answer["unplaced"], answer["infeasible"], answer["converged"]) == ({}, {}, True)
-
-
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
         ("migrate proc:a node9", "refused  migrate proc:a node9  node9 is not online"),
         ("migrate proc:x node1", "proc:x is not managed"),
         ("node-down node9", "node9 is not a node of this cluster"),
-        ("service proc:x stopped", "there is no service proc:x"),
-        ("add proc:a node1", "proc:a already exists"),
     ],
 )
 def test_impossible_changes_are_refused(two_service_cluster: FakeCluster, words: str, reason: str) -> None:

@@ -43,7 +43,7 @@ def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_pat
     )
     check = {"command": "curl http://me:s3cret@host", "retries": 2}
     assert cluster.value(RULES) == {"proxy": {"type": "node-check", "resources": ["proc:web"], "check": check}}
-    for words in ("rules", "rules --json", "export", "plan documents"):
+    for words in ("rules", "rules --json", "export"):
         assert "s3cret" not in cluster.run_ok(*words.split())
     (tmp_path / "cluster.toml").write_text(cluster.run_ok("export", "--secrets"))
     cluster.run_ok("rules", "remove", "proxy")
@@ -178,7 +178,9 @@ def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
     events = cluster.run_json("plan", "node-down", "node2")["events"]
     assert [event["sid"] for event in events if event.get("to") == "started"] == ["proc:db", "proc:app"]
     assert [
-        " ".join(line.split()) for line in cluster.run_ok("plan", "service", "proc:db", "stopped").splitlines()
+        " ".join(line.split())
+        for line in cluster.run_ok("stop", "proc:db", "--dry-run").splitlines()
+        if line.startswith(("service ", "waits "))
     ] == [
         "service proc:db is stopped on node2",
         "service proc:app is stopped on node1",

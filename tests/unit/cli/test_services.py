@@ -1,5 +1,6 @@
 """hacore add, set, remove, config, migrate, relocate, stop."""
 
+import tomllib
 from typing import Any
 
 import pytest
@@ -345,27 +346,19 @@ def test_config_without_services(cluster: FakeCluster) -> None:
 def test_commands_are_queued_in_order(populated_cluster: FakeCluster) -> None:
     assert populated_cluster.run_ok("migrate", "proc:web", "node2") == "queued as command 1: migrate proc:web node2\n"
     populated_cluster.run_ok("relocate", "proc:db", "node3")
-    populated_cluster.run_ok("stop", "proc:web", "--timeout", "0")
     assert populated_cluster.queued_commands() == [
         "migrate proc:web node2",
         "relocate proc:db node3",
-        "stop proc:web 0",
     ]
-    assert populated_cluster.value("commands")["last_id"] == 3
+    assert populated_cluster.value("commands")["last_id"] == 2
 
 
-@pytest.mark.parametrize(("config", "seconds"), [({}, 10), ({"stop_timeout_s": 2.5}, 3), ({"stop_timeout_s": 0}, 0)])
-def test_stop_uses_the_configured_timeout(cluster: FakeCluster, config: dict[str, float], seconds: int) -> None:
-    cluster.put(RESOURCES, {"proc:a": {"node": "node1", "config": {"command": "x", **config}}})
-    cluster.run_ok("stop", "proc:a")
-    assert cluster.queued_commands() == [f"stop proc:a {seconds}"]
-
-
-def test_each_type_has_its_own_stop_timeout(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"vm:100": {"node": "node1"}, "unit:a": {"node": "node1"}})
-    cluster.run_ok("stop", "vm:100")
-    cluster.run_ok("stop", "unit:a")
-    assert cluster.queued_commands() == ["stop vm:100 180", "stop unit:a 90"]
+def test_last_request_wins_without_a_master(populated_cluster: FakeCluster) -> None:
+    for verb, state in (("stop", "stopped"), ("start", "started"), ("stop", "stopped")):
+        populated_cluster.run_ok(verb, "proc:web")
+        exported = tomllib.loads(populated_cluster.run_ok("export"))["services"]["proc:web"]
+        assert exported.get("state", "started") == state
+    assert populated_cluster.queued_commands() == []
 
 
 @pytest.mark.parametrize("verb", ["migrate", "relocate"])
@@ -423,7 +416,7 @@ def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: s
     assert populated_cluster.value(RESOURCES)[sid]["state"] == state
 
 
-@pytest.mark.parametrize("words", [("--timeout", "-1"), ("--timeout", "soon"), ("--wait", "-1"), ("--wait", "nan0")])
+@pytest.mark.parametrize("words", [("--wait", "-1"), ("--wait", "nan0")])
 def test_invalid_durations(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
     populated_cluster.run_usage_error("stop", "proc:web", *words)
 
@@ -514,8 +507,6 @@ def test_start(populated_cluster: FakeCluster, sid: str) -> None:
 
 
 def test_start_without_effect_is_refused(populated_cluster: FakeCluster) -> None:
-    populated_cluster.run_ok("stop", "proc:web")
-    assert "a stop of proc:web is still queued" in populated_cluster.run_refused("start", "proc:web")
     populated_cluster.put(STATUS, {"services": {"proc:db": {"state": "error", "node": "node2", "request_id": "1"}}})
     assert "--state disabled" in populated_cluster.run_refused("start", "proc:db")
     assert "--state disabled" in populated_cluster.run("set", "proc:db", "--state", "started").stderr

@@ -18,7 +18,7 @@ from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.checks import UNMONITORED
-from hacore.core.documents.schema import COMMANDS, MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
@@ -238,9 +238,6 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.IN_TRANSITION: in_state("request_start"),
     WarningCode.NODE_UNRESPONSIVE: Example(nodes=NODE1_LOST),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
-    WarningCode.STOP_QUEUED: Example(
-        documents={COMMANDS: {"last_id": 1, "queue": [{"id": 1, "text": f"stop {WEB} 5"}]}}
-    ),
     WarningCode.WATCHDOG_FALLBACK: Example(documents={"softdog/node1": True}),
     WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
     WarningCode.MOVE_INTERRUPTED: Example(

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import socket
+from pathlib import Path
 
 import pytest
 
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import CHANGES, MAX_BYTES
+from tests.support.fence_agent import write_fence_agent
 from tests.support.store_locations import read_snapshot
 from tests.unit.cli.conftest import cluster, populated_cluster
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -31,7 +33,11 @@ TEXT_BY_COMMAND = {
 }
 
 
-def test_changes_are_recorded_without_secrets(populated_cluster: FakeCluster) -> None:
+def test_changes_are_recorded_without_secrets(
+    populated_cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_fence_agent(tmp_path / "fence_x", "echo Status: ON", ("a",))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     for count, (command, text) in enumerate(TEXT_BY_COMMAND.items(), 1):
         populated_cluster.run_ok(*command.split())
         entries = populated_cluster.run_json("history")["entries"]

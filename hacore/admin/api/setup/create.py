@@ -11,7 +11,8 @@ from pathlib import Path
 
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.cluster_file import read_cluster_file
-from hacore.admin.api.members import check_node_names, create_cluster
+from hacore.admin.api.configuration import check_node_names
+from hacore.admin.api.members import create_cluster
 from hacore.admin.api.setup import (
     CommonSettings,
     Report,
