@@ -17,7 +17,6 @@ from hacore.admin.api.metrics import METRICS
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.conditions import Severity, Subject, WarningCode
-from hacore.admin.explain.findings import FindingCode
 from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
@@ -41,7 +40,7 @@ def reference_pages() -> dict[str, str]:
         "settings.md": ("Settings", _settings_page()),
         "states.md": ("States", _states_page()),
         "events.md": ("Events", _events_page()),
-        "../codes.md": ("Codes of warnings and findings", _codes_page()),
+        "../codes.md": ("Codes of warnings", _codes_page()),
         "metrics.md": ("Metrics", _metrics_page()),
         "watchdog-drivers.md": ("Watchdog drivers", _watchdog_drivers_page()),
     }
@@ -213,33 +212,33 @@ Later releases may add codes.
 | [Python](api.md) | `cluster.status().warnings` and the `warnings` of each operation, with the enum `WarningCode` |
 
 The `text` consists of `problem` and `remedy`, which are fields, too. The subject is empty if the warning concerns the
-whole cluster. `hacore why waiting` and `--wait` give the obstacles as reasons. An operation that adds or changes a
-service returns the warnings about that service.
+whole cluster. `hacore why waiting` and `--wait` give the obstacles as reasons. `hacore doctor` fails for a failure.
+An operation that adds or changes a service returns the warnings about that service.
 """
-FINDINGS_INTRODUCTION = """\
-## Findings of `hacore doctor`
+MACHINE_INTRODUCTION = """\
+## Problems of one machine
 
-Each entry of `hacore doctor --json` with the level `warn` or `fail` has a `code`, whose first word is the entry's
-`subject`. A check that passes has the code `null`. In Python, the enum is `FindingCode`.
+`hacore doctor` shows the warnings above, and these. With `--json`, each entry also has a `level`, which is `fail` if
+the problem is a failure, and otherwise `warn`.
 """
 
 
 def _codes_page() -> Iterator[str]:
     yield CODES_INTRODUCTION
-    yield from _warnings_table(code for code in WarningCode if code.is_warning)
+    yield from _warnings_table(code for code in WarningCode if code.is_warning and code.subject is not Subject.MACHINE)
     yield from ("", "The following codes occur only in the warnings of an operation.", "")
     yield from _warnings_table(code for code in WarningCode if code.severity is Severity.ADVICE)
-    yield from ("", FINDINGS_INTRODUCTION)
-    meanings = field_docs(FindingCode)
-    yield from markdown_table(("code", "meaning"), ((f"`{code}`", meanings[code.name]) for code in FindingCode))
+    yield from ("", MACHINE_INTRODUCTION)
+    yield from _warnings_table(code for code in WarningCode if code.subject is Subject.MACHINE)
 
 
 def _warnings_table(codes: Iterable[WarningCode]) -> Iterable[str]:
     meanings, rows = field_docs(WarningCode), []
     for code in codes:
         subject = "" if code.subject is Subject.CLUSTER else code.subject
-        rows.append((f"`{code}`", subject, "yes" if code.is_waited_for else "", meanings[code.name]))
-    return markdown_table(("code", "subject", "obstacle", "meaning"), rows)
+        kind = "obstacle" if code.is_waited_for else "failure" if code.severity is Severity.FAILURE else ""
+        rows.append((f"`{code}`", subject, kind, meanings[code.name]))
+    return markdown_table(("code", "subject", "kind", "meaning"), rows)
 
 
 def _metrics_page() -> Iterable[str]:

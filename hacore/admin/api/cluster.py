@@ -18,6 +18,7 @@ from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Documents
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, open_as_operator, read
+from hacore.admin.explain.conditions import Condition
 from hacore.core.documents.schema import resources_of
 from hacore.core.errors import ArgumentError
 from hacore.core.manager.dry_run import Plan, plan
@@ -26,7 +27,6 @@ from hacore.node.stores import Store
 
 if TYPE_CHECKING:
     from hacore.admin.api.history import Explainer, HistoryReport
-    from hacore.admin.explain.findings import Finding
 
 
 @check_arguments
@@ -104,8 +104,8 @@ class Cluster(StoreConnection):
         """Return a planner for the current documents, as in ``cluster.plan().node_down("node1")``."""
         return Planner(read(self.store), self.store)
 
-    def doctor(self) -> list[Finding]:
-        """Check whether this machine is ready to be a node. Problems are findings, not exceptions."""
+    def doctor(self) -> list[Condition]:
+        """Return what is wrong with the cluster, and with this machine as its node."""
         from hacore.admin.api.doctor import run_checks
 
         return list(run_checks(self.directory))

@@ -34,8 +34,7 @@ from hacore.admin.api.arguments import convert_argument, get_configured, refuse_
 from hacore.admin.api.cluster_file import Difference, find_differences, format_key, mask_tables, to_tables
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
-from hacore.admin.explain.conditions import Condition, WarningCode
-from hacore.admin.explain.findings import refuse_failures
+from hacore.admin.explain.conditions import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import KINDS, validate_checks, validate_member_lists
 from hacore.core.documents.node_reports import describe_doubtful_start, sizes_of
@@ -762,7 +761,4 @@ def _check_timing(directory: Path, new: Settings) -> list[Condition]:
     from hacore.admin.api.store_checks import check_corosync
 
     timing_of(new)
-    return [
-        Condition(WarningCode.COROSYNC_TIMING, "", f"{finding.text}; {finding.fix}")
-        for finding in refuse_failures(check_corosync(directory, new))
-    ]
+    return refuse_failures(check_corosync(directory, new))

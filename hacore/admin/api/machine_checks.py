@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import socket
 import subprocess
 import sys
@@ -15,90 +14,72 @@ from pathlib import Path
 from hacore import __version__
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
-from hacore.admin.explain.findings import Finding, fail, ok, warn
-from hacore.admin.explain.findings import FindingCode as Code
+from hacore.admin.explain.conditions import Condition, WarningCode
 from hacore.core.protocol.durations import Timing
-from hacore.linux.clock import now_s
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import is_active, is_enabled
-from hacore.node.config.machine import Config, Risk, load_config, state_path
+from hacore.node.config.machine import Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.reports.collectors import MIN_FREE_MIB
 from hacore.services.registry import SERVICE_TYPES
 
 COARSE_CLOCKS = frozenset({"jiffies", "refined-jiffies", "pit"})
 CLOCKSOURCE_FILE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 MOUNT_COMMAND = "mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified"
-DELEGATE_FILE = Path("/etc/systemd/system/hacore.service.d/delegate.conf")
 SYSTEMD_DIR = Path("/run/systemd/system")
 CHRONY_FILES = (Path("/etc/chrony/chrony.conf"), Path("/etc/chrony.conf"))
 CHRONY_RATE_PPM = 83333.333
 """By how much chronyd may change the rate of CLOCK_BOOTTIME by default (man 5 chrony.conf, maxslewrate)."""
-NEEDRESTART_DIR = Path("/etc/needrestart/conf.d")
 
 
-def check_service_types() -> Iterator[Finding]:
+def check_service_types() -> Iterator[Condition]:
     """Load every installed type of service. The checks of the services report the types that are not installed."""
     for problem in SERVICE_TYPES.load_all()[1]:
-        text, _, fix = problem.rpartition("; ")
-        yield fail(Code.PLUGIN_BROKEN, text, fix)
+        yield Condition(WarningCode.PLUGIN_BROKEN, "", problem)
 
 
-def check_files(directory: Path, node: str) -> Iterator[Finding]:
-    config = load_config(directory)
+def check_node(directory: Path, node: str) -> Iterator[Condition]:
+    """Check all that a node needs from its machine."""
+    config, state = load_config(directory), state_path(directory, node)
+    node_pid = lock_holder_pid(state / "node.lock")
+    yield from _check_secrets(directory, config)
+    yield from _check_state_directory(state, config)
+    yield from _check_watchdog(directory)
+    yield from _check_kernel(node_pid)
+    if not node_pid:
+        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "hacore is not running", "run `systemctl start hacore`")
+    if SYSTEMD_DIR.exists():
+        yield from _check_own_unit()
+        yield from _check_other_units(config)
+    else:
+        fix = "start `hacore node` at every boot by other means"
+        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "systemd is not running", fix)
+
+
+def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
     secrets = [directory / URLS_FILE] if (directory / URLS_FILE).exists() else []
     if isinstance(config.store, EtcdBackend):
         names = (config.store.password_file, config.store.metrics_password_file, config.store.key)
         secrets += [directory / name for name in names if name]
     for path in secrets:
-        yield _check_secret(path, config)
-    state = state_path(directory, node)
-    if not state.exists():
-        yield ok("state", f"{state} is created at the first start of the node")
-    elif (mode := state.stat().st_mode) & 0o022:
-        text = f"{state} is writable by other users ({mode & 0o777:o})"
-        yield fail(Code.STATE_WRITABLE, f"{text}, who could impersonate the daemons", f"chmod 700 {state}")
-    elif mode & 0o055:
-        text = f"{state} is accessible to other users ({mode & 0o777:o})"
-        yield unless_accepted("readable-files", config, fail(Code.STATE_READABLE, text, f"chmod 700 {state}"))
-    else:
-        yield ok("state", f"{state} is accessible to its owner only")
+        if not path.exists():
+            fix = "create the file, or correct its name in hacore.toml"
+            yield Condition(WarningCode.CONFIG_INVALID, str(path), f"{path} does not exist", fix)
+        elif path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
+            problem = f"{path} is accessible to all users"
+            yield Condition(WarningCode.FILE_EXPOSED, str(path), problem, f"run `chmod o= {path}`")
 
 
-def check_free_space(directory: Path, node: str) -> Iterator[Finding]:
-    state = state_path(directory, node)
-    for path in filter(Path.exists, (state, state / "trace")):
-        if (free_mib := shutil.disk_usage(path).free // 2**20) < MIN_FREE_MIB:
-            text = f"{path} has {free_mib} MiB free; on a full disk, traces are dropped and starts of services may fail"
-            yield warn(Code.DISK_LOW, text, f"free at least {MIN_FREE_MIB} MiB: df -h {path}")
-            return
+def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
+    # A user who can write there can impersonate the daemons, so that risk cannot be accepted.
+    forbidden = 0o022 if "readable-files" in config.accepted_risks else 0o077
+    if state.exists() and (mode := state.stat().st_mode) & forbidden:
+        problem = f"{state} is accessible to other users ({mode & 0o777:o})"
+        yield Condition(WarningCode.FILE_EXPOSED, str(state), problem, f"run `chmod 700 {state}`")
 
 
-def _check_secret(path: Path, config: Config) -> Finding:
-    try:
-        mode = path.stat().st_mode
-    except OSError as problem:
-        return fail(
-            Code.SECRET_MISSING, f"{path}: {problem.strerror}", "create the file, or correct its name in hacore.toml"
-        )
-    if mode & 0o007:
-        text = f"{path} is accessible to all users ({mode & 0o777:o})"
-        return unless_accepted("readable-files", config, fail(Code.SECRET_READABLE, text, f"chmod o= {path}"))
-    return ok("secret", f"{path} is not accessible to all users")
-
-
-def check_clock() -> Iterator[Finding]:
-    source = CLOCKSOURCE_FILE.read_text().strip() if CLOCKSOURCE_FILE.exists() else "unknown"
-    if source in COARSE_CLOCKS:
-        text = f"the kernel uses the clock source {source}, which stops while interrupts are disabled"
-        yield fail(Code.CLOCK_COARSE, text, "find out why no better clock source is used: dmesg | grep -i clocksource")
-    else:
-        yield ok("clock", f"CLOCK_BOOTTIME is {now_s():.0f} s, clock source {source}")
-
-
-def check_clock_rate(timing: Timing) -> Iterator[Finding]:
+def check_clock_rate(timing: Timing) -> Iterator[Condition]:
     """Check that chronyd corrects the clock slowly enough. Other time daemons change its rate by at most 500 ppm."""
     for path in filter(Path.exists, CHRONY_FILES):
         texts = [file.read_text() for file in (path, *sorted(path.parent.glob("conf.d/*.conf")))]
@@ -106,116 +87,73 @@ def check_clock_rate(timing: Timing) -> Iterator[Finding]:
         rate_ppm = float(limits[-1]) if limits else CHRONY_RATE_PPM
         if rate_ppm > timing.drift * 1e6:
             text = f"chronyd may change the clock's rate by {rate_ppm / 1e4:.2g} %, so locks may expire too early"
-            yield warn(Code.CLOCK_RATE, text, f"echo 'maxslewrate 400' >> {path} && systemctl restart chronyd")
+            yield Condition(
+                WarningCode.CLOCK_RATE, "", text, f"echo 'maxslewrate 400' >> {path} && systemctl restart chronyd"
+            )
 
 
-def check_watchdog(directory: Path) -> Iterator[Finding]:
+def _check_watchdog(directory: Path) -> Iterator[Condition]:
     report = read_watchdog_status(directory)
-    if report.problem:
-        yield fail(Code.WATCHDOG_UNUSABLE, report.problem, "see hacore watchdog status, and docs/watchdog.md")
-        return
-    if report.uses is None:
-        yield fail(
-            Code.WATCHDOG_EMULATED, report.why, 'real nodes need `device = "auto"` in section [watchdog] of hacore.toml'
-        )
+    if report.problem or not report.uses:
+        fix = "see `hacore watchdog status`, and docs/watchdog.md"
+        yield Condition(WarningCode.WATCHDOG_UNUSABLE, "", report.problem or report.why, fix)
         return
     if report.warning:
         others = [module for module in report.modules if module != "softdog"]
         first = f"modprobe {' or '.join(others)}, and restart the node; or else, " if others else ""
         fix = f"{first}make the kernel reboot after a panic: sysctl kernel.panic=5 kernel.panic_on_oops=1"
-        yield warn(Code.WATCHDOG_SOFTDOG, f"{report.uses}, {report.why}: {report.warning}", fix)
-    else:
-        yield ok("watchdog", f"{report.uses}, {report.why}; it supports the timeout hardware_s")
-    if report.tested:
-        yield ok("watchdog", f"{report.uses}: {report.tested}")
-    else:
-        yield warn(
-            Code.WATCHDOG_UNTESTED, f"{report.uses}: {NEVER_TESTED}", f"{RESET_TEST_COMMAND}, while hacore is stopped"
-        )
+        yield Condition(WarningCode.WATCHDOG_SOFTDOG, report.uses, f"{report.uses}: {report.warning}", fix)
+    if not report.tested:
+        fix = f"run `{RESET_TEST_COMMAND}`, while hacore is stopped"
+        yield Condition(WarningCode.WATCHDOG_UNTESTED, report.uses, f"{report.uses}: {NEVER_TESTED}", fix)
 
 
-def check_control_groups(directory: Path, node: str) -> Finding:
-    """Check whether the node, or this process if the node is not running, can put services into control groups."""
-    pid = lock_holder_pid(state_path(directory, node) / "node.lock") or "self"
+def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
+    """Check the clock source, the control groups of the node or else of this process, and the abort of connections."""
+    source = CLOCKSOURCE_FILE.read_text().strip() if CLOCKSOURCE_FILE.exists() else "unknown"
+    if source in COARSE_CLOCKS:
+        text = f"the kernel uses the clock source {source}, which stops while interrupts are disabled"
+        fix = "find out why no better clock source is used: dmesg | grep -i clocksource"
+        yield Condition(WarningCode.CLOCK_COARSE, "", text, fix)
+    pid = node_pid or "self"
     if reason := unavailable_reason(pid):
         text = f"{reason}, so a service may leave processes that hacore does not find"
         as_root = "run `hacore node` as root; in a container, make /sys/fs/cgroup writable"
-        return warn(Code.GROUPS_UNAVAILABLE, text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
-    return ok("groups", "each service has a control group of its own")
-
-
-def check_connection_aborts() -> Iterator[Finding]:
-    """Check that a stop can discard the unsent data of closed TCP connections. Only root can find that out."""
-    with suppress(OSError):
+        yield Condition(WarningCode.GROUPS_UNAVAILABLE, "", text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
+    with suppress(OSError):  # only root can find that out
         if not can_abort_connections():
             text = "the kernel cannot abort TCP connections, so after an outage of storage every stop may fail"
             fix = "boot a kernel with CONFIG_INET_DIAG_DESTROY and the module tcp_diag, such as Debian's"
-            yield warn(Code.KERNEL_NO_TCP_ABORT, text, fix)
+            yield Condition(WarningCode.KERNEL_NO_TCP_ABORT, "", text, fix)
 
 
-def check_unit(directory: Path, node: str) -> Iterator[Finding]:
-    if lock_holder_pid(state_path(directory, node) / "node.lock") is None:
-        yield warn(Code.NODE_STOPPED, f"`hacore node {node}` is not running", "systemctl start hacore")
-    else:
-        yield ok("node", f"`hacore node {node}` is running")
-    if not SYSTEMD_DIR.exists():
-        yield warn(Code.UNIT_NO_SYSTEMD, "systemd is not running", "start `hacore node` at every boot by other means")
-        return
-    ask = ["systemctl", "show", "hacore", "--property", "UnitFileState,NeedDaemonReload,StatusText,Delegate"]
+def _check_own_unit() -> Iterator[Condition]:
+    ask = ["systemctl", "show", "hacore", "--property", "UnitFileState,StatusText,Delegate"]
     asked = subprocess.run(ask, capture_output=True, text=True, check=False)
     properties = dict(line.split("=", 1) for line in asked.stdout.splitlines())
-    if (state := properties.get("UnitFileState")) == "enabled":
-        yield ok("unit", "hacore.service is enabled")
-    else:
+    if (state := properties.get("UnitFileState")) != "enabled":
         unit = "hacore" if state else Path(sys.prefix) / "lib/systemd/system/hacore.service"
-        text = f"hacore.service is {state}" if state else "hacore.service is missing"
-        yield warn(Code.UNIT_DISABLED, text, f"systemctl enable {unit}")
-    if properties.get("NeedDaemonReload") == "yes":
-        yield warn(Code.UNIT_CHANGED, "the unit file has changed since systemd read it", "systemctl daemon-reload")
+        text = "hacore.service is missing, or not enabled"
+        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", text, f"run `systemctl enable {unit}`")
     if properties.get("Delegate") == "no":
         text = "hacore.service has no Delegate=yes, so systemd may interfere with the control groups of services"
-        write = f"printf '[Service]\\nDelegate=yes\\n' > {DELEGATE_FILE}"
-        yield warn(
-            Code.UNIT_NO_DELEGATION, text, f"mkdir -p {DELEGATE_FILE.parent} && {write} && systemctl daemon-reload"
-        )
-    if NEEDRESTART_DIR.exists() and not (NEEDRESTART_DIR / "hacore.conf").exists():
-        text = "needrestart may restart hacore after library upgrades, which stops or moves services"
-        yield warn(
-            Code.UNIT_NEEDRESTART,
-            text,
-            f"echo '$nrconf{{override_rc}}{{qr(^hacore)}} = 0;' > {NEEDRESTART_DIR}/hacore.conf",
-        )
-    if (runs := properties.get("StatusText", "")).startswith("hacore ") and runs.split()[1] != __version__:
-        text = f"{' '.join(runs.split()[:2])} is running, but {__version__} is installed"
-        yield warn(Code.VERSION_DIFFERS, text, "hacore update --installed (services keep running)")
+        yield Condition(WarningCode.GROUPS_UNAVAILABLE, "", text, "add that line with `systemctl edit hacore`")
+    # A running node sets its status text to "hacore VERSION ...".
+    match properties.get("StatusText", "").split():
+        case ["hacore", version, *_] if version != __version__:
+            text = f"hacore {version} is running, but {__version__} is installed"
+            yield Condition(WarningCode.VERSION_DIFFERS, "", text, "run `hacore update --installed`")
 
 
-def check_takeover_unit(directory: Path) -> Iterator[Finding]:
-    """On a machine of a pair, check that the unit runs which takes over and rejoins."""
-    if not load_config(directory).is_pair:
-        return
-    if SYSTEMD_DIR.exists() and is_active("hacore-takeover"):
-        yield ok("takeover", "hacore-takeover.service is active")
-    else:
+def _check_other_units(config: Config) -> Iterator[Condition]:
+    if config.is_pair and not is_active("hacore-takeover"):
         text = "hacore-takeover.service is not active, so this machine neither takes over nor rejoins by itself"
-        yield warn(Code.TAKEOVER_INACTIVE, text, "systemctl enable --now hacore-takeover")
-
-
-def unless_accepted(risk: Risk, config: Config, failure: Finding) -> Finding:
-    """Return the failure, or that its risk is accepted in hacore.toml."""
-    if risk in config.accepted_risks:
-        return ok(failure.subject, f"{failure.text}; accepted in hacore.toml")
-    return failure
-
-
-def check_pacemaker() -> Iterator[Finding]:
-    """Check that Pacemaker neither runs nor starts at boot. Its configuration is not read, so this only warns."""
-    if not SYSTEMD_DIR.exists():
-        return
-    if is_active("pacemaker") or is_enabled("pacemaker"):
+        fix = "run `systemctl enable --now hacore-takeover`"
+        yield Condition(WarningCode.UNIT_INACTIVE, "hacore-takeover", text, fix)
+    if is_active("pacemaker") or is_enabled("pacemaker"):  # its configuration is not read, so this only warns
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
         fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
-        yield warn(Code.PACEMAKER_FOUND, text, fix)
+        yield Condition(WarningCode.PACEMAKER_FOUND, "", text, fix)
 
 
 def can_abort_connections() -> bool:

@@ -11,8 +11,7 @@ from typing import NamedTuple
 from hacore.admin.api.arguments import require_member
 from hacore.admin.api.configuration import Configuration, check_node_names, refuse_pair, write_configuration
 from hacore.admin.api.store_access import StoreConnection, read
-from hacore.admin.explain.conditions import Condition
-from hacore.admin.explain.findings import Finding, refuse_failures
+from hacore.admin.explain.conditions import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.schema import Settings, members_of
 from hacore.core.errors import RefusedError
@@ -27,10 +26,10 @@ from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
 
 
 class Membership(NamedTuple):
-    """The nodes of a cluster after a change, and warnings with the codes of ``hacore doctor``."""
+    """The nodes of a cluster after a change, and the warnings about that change."""
 
     nodes: list[str]
-    warnings: Sequence[Finding | Condition] = ()
+    warnings: Sequence[Condition] = ()
 
 
 def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, float]) -> Membership:

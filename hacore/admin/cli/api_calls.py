@@ -9,6 +9,7 @@ import click
 
 from hacore.admin.api.control import Operation
 from hacore.admin.api.store_access import StoreConnection, connect_store
+from hacore.admin.cli.output import print_warnings
 
 if TYPE_CHECKING:
     from hacore.admin.api.cluster import Cluster
@@ -41,8 +42,7 @@ def report(operation: Operation, wait_s: float | None = None, summary: str = "")
     """Print the summary or the queued command, and the warnings. Then wait, if ``wait_s`` is given."""
     if summary:
         click.echo(summary)
-    for warning in operation.warnings:
-        click.echo(f"warning: {warning.text}", err=True)
+    print_warnings(operation.warnings)
     if operation.command:
         click.echo(f"queued as command {operation.command.id}: {operation.command.text}")
     if wait_s is not None:

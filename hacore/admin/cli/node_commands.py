@@ -30,7 +30,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     SIGUSR2 restarts all daemons with the installed version; services keep running.
     """
     from hacore.admin.api.store_checks import check_corosync
-    from hacore.admin.cli.status_commands import print_warnings
+    from hacore.admin.cli.output import print_warnings
     from hacore.node.config.directory import read_members
     from hacore.node.config.machine import CONFIG_NAME, load_config
     from hacore.node.runtime.joining import JoiningSupervisor

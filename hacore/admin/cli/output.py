@@ -11,9 +11,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import pairwise, repeat
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
+
+if TYPE_CHECKING:
+    from hacore.admin.explain.conditions import Condition
 
 ERASE_LINE = "\r\033[K"
 
@@ -43,6 +46,11 @@ def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
         print_json(answer)
     else:
         click.echo("\n".join(lines))
+
+
+def print_warnings(conditions: Iterable[Condition]) -> None:
+    for condition in conditions:
+        click.echo(f"warning: {condition.text}", err=True)
 
 
 @contextmanager

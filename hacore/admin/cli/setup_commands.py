@@ -27,8 +27,7 @@ from hacore.admin.api.watchdog_checks import (
 )
 from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, print_json
-from hacore.admin.cli.status_commands import print_warnings
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_warnings
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.core.errors import StoreError
@@ -197,8 +196,7 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
 
 def print_membership(membership: Membership, as_json: bool = False) -> None:
     if not as_json:
-        for warning in membership.warnings:
-            click.echo(f"warning: {warning.text}", err=True)
+        print_warnings(membership.warnings)
     answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
     print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)
 

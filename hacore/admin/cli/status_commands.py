@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, suppress
-from dataclasses import asdict
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
 
@@ -16,10 +15,9 @@ from hacore.admin.api.node_queries import PeerStatus, ask_peers, get_outage_warn
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, diagnose_outage
 from hacore.admin.api.store_access import connect_store
 from hacore.admin.cli.options import json_option, needs_extra, open_listener
-from hacore.admin.cli.output import format_columns, print_json
+from hacore.admin.cli.output import format_columns, print_answer, print_json
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
-from hacore.admin.explain.conditions import Condition, format_age
-from hacore.admin.explain.findings import Finding
+from hacore.admin.explain.conditions import Condition, Severity, format_age
 from hacore.core.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.linux.clock import time_of_day_s
@@ -264,25 +262,16 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
 
 DOCTOR_HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
 
-Checks the configuration and its permissions, the store, its encryption and its write latency, etcd's quota and
-compaction, the timing, corosync's timeouts, the watchdog, the clock, free disk space, the control groups of services,
-the systemd unit, services that would also be started by something else, the fence devices, and whether the other nodes
-answer. Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
+Shows the warnings of `hacore status`, and the problems of this machine: its configuration and permissions, the store's
+encryption and write latency, etcd's quota and compaction, corosync's timeouts, the watchdog, the clock, control groups,
+the systemd unit, services that something else would start, the fence devices, and whether the other nodes answer.
+Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
 
-Run this as root on every node, before its first start and after every change.
-
-For a cluster of `hacore local up`, it checks the nodes, the master, the store, its documents and the timing.
+Run this as root on every node, before its first start and after every change. docs/codes.md explains the codes.
 
 \b
 Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
 """
-
-
-def print_warnings(findings: Iterable[Finding]) -> None:
-    """Print each finding that is a warning or a failure as a warning."""
-    for finding in findings:
-        if finding.level != "ok":
-            click.echo(f"warning: {finding.text}; {finding.fix}", err=True)
 
 
 @click.command(help=DOCTOR_HELP, short_help="Check whether this machine is ready to be a node.")
@@ -291,16 +280,11 @@ def print_warnings(findings: Iterable[Finding]) -> None:
 def doctor(ctx: click.Context, as_json: bool) -> None:
     from hacore.admin.api.doctor import run_checks
 
-    findings = list(run_checks(ctx.obj))
-    if as_json:
-        print_json([asdict(finding) for finding in findings])
-    else:
-        rows = [(finding.level, finding.subject, finding.text) for finding in findings]
-        for finding, line in zip(findings, format_columns(rows), strict=True):
-            click.echo(line)
-            if finding.fix:
-                click.echo(f"      -> {finding.fix}")
-    ctx.exit(1 if any(finding.level == "fail" for finding in findings) else 0)
+    levels = [("fail" if it.code.severity is Severity.FAILURE else "warn", it) for it in run_checks(ctx.obj)]
+    answer = [{"level": level, **to_builtins(condition)} for level, condition in levels]
+    lines = format_columns((level, condition.code, condition.text) for level, condition in levels)
+    print_answer(answer, lines or ["no problems found"], as_json)
+    ctx.exit(1 if any(level == "fail" for level, _ in levels) else 0)
 
 
 METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs `pip install hacore[metrics]`.

@@ -4,13 +4,16 @@
 ``why waiting``, ``--wait``, ``doctor``, the warnings after a change, the metrics and the status page only filter that
 list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
 
+Some conditions show only on a machine, such as a missing watchdog. They have their codes here, too, and
+:mod:`hacore.admin.api.doctor` adds them to the list.
+
 To add a condition, declare its code and yield it from the function of its subject: see "A new warning" in
 CONTRIBUTING.md.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import InitVar, dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Self
@@ -35,6 +38,7 @@ from hacore.core.documents.node_reports import (
     describe_doubtful_start,
 )
 from hacore.core.documents.schema import UNREADABLE, format_memory, members_of, settings_of
+from hacore.core.errors import RefusedError
 from hacore.core.evidence.etcd_verdicts import (
     MemberVerdict,
     has_leader,
@@ -74,6 +78,8 @@ class Subject(StrEnum):
     RULE = "rule"
     NODE = "node"
     SERVICE = "service"
+    MACHINE = "this machine"
+    """Only a check on the machine finds the condition. The subject is empty, or names a file, a unit or the like."""
 
 
 class Severity(Enum):
@@ -83,6 +89,8 @@ class Severity(Enum):
     """An obstacle for everything: all states are only the last known ones."""
     OBSTACLE = auto()
     """A warning that also keeps its subject waiting."""
+    FAILURE = auto()
+    """A warning with which no node should start, so `hacore doctor` fails."""
     WARNING = auto()
     """It may need attention, but nothing waits for it."""
     DELAY = auto()
@@ -105,7 +113,7 @@ class WarningCode(StrEnum):
     @property
     def is_warning(self) -> bool:
         """Whether ``status`` shows it, and so do ``doctor``, the metrics and the status page."""
-        return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.WARNING}
+        return self.severity not in {Severity.DELAY, Severity.ADVICE}
 
     @property
     def is_waited_for(self) -> bool:
@@ -122,7 +130,7 @@ class WarningCode(StrEnum):
     """All services are stopped by `hacore shutdown`, until the next boot or `hacore shutdown --cancel`."""
     TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
     """A change of the timing has not reached all nodes yet."""
-    INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.WARNING
+    INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.FAILURE
     """A part of the document cannot be used."""
     ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER, Severity.WARNING
     """An etcd member does not answer, or reaches no leader."""
@@ -267,7 +275,7 @@ class WarningCode(StrEnum):
     NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
     LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
-    """`add`, `apply`: the service has data that other nodes cannot use, so its recovery fails or loses data."""
+    """`add`, `apply`, `doctor`: other nodes cannot use the service's data, so its recovery fails or loses data."""
     WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
     """`migrate`, `relocate`: the service will move on to a preferred node."""
     RECOVERED_INSTEAD = auto(), Subject.SERVICE, Severity.ADVICE
@@ -275,10 +283,7 @@ class WarningCode(StrEnum):
     NOT_MONITORED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`: a unit of the service has no process, so only a health check would notice its failure."""
     START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
-    """`add`, `apply`, `migrate`, `relocate`, `node-maintenance`: the node lacks something, such as the image."""
-    COROSYNC_TIMING = auto(), Subject.CLUSTER, Severity.ADVICE
-    """`change_settings`: the timing leaves little margin for corosync's timeouts, or could not be compared with
-    them."""
+    """`add`, `apply`, `doctor`, moves and maintenance: the node lacks something, such as the image."""
     NEEDED_FOR_QUORUM = auto(), Subject.NODE, Severity.ADVICE
     """`enable_maintenance`: etcd loses its quorum if the node is switched off."""
     NODES_DIFFER = auto(), Subject.CLUSTER, Severity.ADVICE
@@ -297,6 +302,72 @@ class WarningCode(StrEnum):
     """A member of the running group has not been started, stopped or restarted yet."""
     OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
     """An operation outside hacore has locked the service, and no request waits for it."""
+    CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    """`hacore.toml` or a file that it names is missing or cannot be used, or it names no node."""
+    FILE_EXPOSED = auto(), Subject.MACHINE, Severity.FAILURE
+    """Other users can change the configuration or the node's state, or can read a secret."""
+    PLUGIN_BROKEN = auto(), Subject.MACHINE, Severity.FAILURE
+    """An installed service type cannot be loaded, or two packages define it."""
+    CERTIFICATE_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    """The client certificate has expired, or cannot be used."""
+    ETCD_UNPROTECTED = auto(), Subject.MACHINE, Severity.FAILURE
+    """etcd is used without TLS, or without a user."""
+    ETCD_UNSAFE_VERSION = auto(), Subject.MACHINE, Severity.FAILURE
+    """Members of this etcd version can disagree about the data."""
+    STORE_UNAVAILABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The store does not answer, or refuses a write."""
+    STORE_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
+    """A write takes longer than `call_timeout_s`, and on etcd than half of `max_call_s`."""
+    NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
+    """The store's cluster lacks this machine's node, or the node belongs to another machine."""
+    QUOTA_EXCEEDED = auto(), Subject.MACHINE, Severity.FAILURE
+    """etcd has raised the alarm NOSPACE, and rejects writes."""
+    COROSYNC_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
+    """With corosync's timeouts, the loss of one node may kill the services of all others."""
+    CLOCK_COARSE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The clock source stops while interrupts are disabled."""
+    WATCHDOG_UNUSABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The watchdog is missing, emulated, or cannot be used."""
+    FENCE_DEVICE_FAILED = auto(), Subject.MACHINE, Severity.FAILURE
+    """A fence device does not report its state."""
+    SERVICE_OTHER_STARTER = auto(), Subject.MACHINE, Severity.FAILURE
+    """Something else would start a service, too."""
+    SERVICE_DISK_CONFLICT = auto(), Subject.MACHINE, Severity.FAILURE
+    """Two guests write to the same disk."""
+    SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
+    """A service cannot be checked on this node."""
+    AUTOSTART_FOUND = auto(), Subject.MACHINE, Severity.WARNING
+    """Something starts by itself, and may belong to a service."""
+    PACEMAKER_FOUND = auto(), Subject.MACHINE, Severity.WARNING
+    """Pacemaker runs on this machine, or starts at boot."""
+    CLOCK_RATE = auto(), Subject.MACHINE, Severity.WARNING
+    """chronyd may change the clock's rate by more than the timing allows."""
+    WATCHDOG_SOFTDOG = auto(), Subject.MACHINE, Severity.WARNING
+    """The watchdog is a timer in the kernel."""
+    WATCHDOG_UNTESTED = auto(), Subject.MACHINE, Severity.WARNING
+    """The watchdog was never seen to reset this machine."""
+    GROUPS_UNAVAILABLE = auto(), Subject.MACHINE, Severity.WARNING
+    """Services cannot get control groups that only hacore manages."""
+    KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE, Severity.WARNING
+    """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
+    UNIT_INACTIVE = auto(), Subject.MACHINE, Severity.WARNING
+    """hacore does not run or start at boot, or a machine of a pair does not run `hacore-takeover.service`."""
+    VERSION_DIFFERS = auto(), Subject.MACHINE, Severity.WARNING
+    """The running version is not the installed one."""
+    PEER_UNREACHABLE = auto(), Subject.MACHINE, Severity.WARNING
+    """A node does not answer on its UDP port, so it cannot extend this node's lease."""
+    QUOTA_NEAR = auto(), Subject.MACHINE, Severity.WARNING
+    """An etcd member uses most of its quota."""
+    COMPACTION_OFF = auto(), Subject.MACHINE, Severity.WARNING
+    """etcd's compaction seems to be off."""
+    DOCUMENT_LARGE = auto(), Subject.MACHINE, Severity.WARNING
+    """A document approaches etcd's default limit for a request."""
+    COROSYNC_LITTLE_HEADROOM = auto(), Subject.MACHINE, Severity.WARNING
+    """With corosync's timeouts, services survive only a short network outage."""
+    PMXCFS_NO_REDUNDANCY = auto(), Subject.MACHINE, Severity.WARNING
+    """pmxcfs does not run on all nodes, or the loss of one node would stop it."""
+    STORE_UNCHECKED = auto(), Subject.MACHINE, Severity.WARNING
+    """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 
 @dataclass(frozen=True)
@@ -395,6 +466,14 @@ def find_request_warnings(
         return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
 
     return tuple(filter(is_relevant, find_conditions(view)))
+
+
+def refuse_failures(conditions: Iterable[Condition]) -> list[Condition]:
+    """Return the conditions if none of them is a failure. Otherwise raise RefusedError with all failures."""
+    found = list(conditions)
+    if failures := [condition.text for condition in found if condition.code.severity is Severity.FAILURE]:
+        raise RefusedError(". ".join(failures))
+    return found
 
 
 def format_age(age_s: float) -> str:

@@ -23,7 +23,7 @@ def test_unreachable_etcd_member_is_a_warning(host: HealthyHost, tmp_path_factor
             wait_for_answer(store)
         host.cluster.run_ok("create", "--node", "node1", "--set", "call_timeout_s=2")
         result = host.run_doctor("--json")
-    assert findings_at(result, "warn") - {"latency_little_headroom"} == {"node_stopped", "etcd_member_down"}
+    assert findings_at(result, "warn") == {"unit_inactive", "etcd_member_down"}
     assert "http://127.0.0.1:9" in result.stdout
 
 

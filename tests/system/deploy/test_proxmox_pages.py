@@ -100,7 +100,7 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     wait_for("the removal", lambda: ":10" not in pve1.run_ok("sleep 2; hacore status"), MAX_WAIT_S)
     cluster.follow(set_up, "Guests")
     cluster.settle()
-    assert "survive a network outage of 40 s" in pve1.run_ok("hacore doctor")
+    assert "corosync" not in pve1.run_ok("hacore doctor")
     restart_switch(cluster)
     assert cluster.guest_pids() == pids
 

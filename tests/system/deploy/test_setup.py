@@ -74,7 +74,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     install(cluster)
     cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
     assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
-    assert "this is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
+    assert "this machine is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
     assert "add --witness" in cluster.run("gamma", JOIN).stderr
     assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode

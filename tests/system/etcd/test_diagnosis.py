@@ -42,7 +42,9 @@ def expect(directory: Path, *keys: tuple[str, str]) -> str:
         problem.add_note(str(seen[-1]))
         raise
     codes = {code for code, _ in keys}
-    wait_for("the findings", lambda: {it.code for it in check_store(directory, "m0") if it.subject == "etcd"} == codes)
+    wait_for(
+        "the findings", lambda: {it.code for it in check_store(directory, "m0") if it.code.startswith("etcd_")} == codes
+    )
     return "\n".join(seen[-1].values())
 
 

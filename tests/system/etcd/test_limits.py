@@ -39,11 +39,11 @@ class ConfiguredEtcd:
         return CliRunner().invoke(main, ["-C", str(self.directory), *words], catch_exceptions=False).stdout
 
     def read_levels(self, subject: str) -> list[str]:
-        """Return the levels of the doctor's findings about a subject."""
+        """Return the levels of the doctor's conditions whose code begins with this word."""
         return [
             finding["level"]
             for finding in json.loads(self.run_hacore("doctor", "--json"))
-            if finding["subject"] == subject
+            if finding["code"].startswith(subject)
         ]
 
     def read_metric(self, name: str) -> float:
@@ -70,7 +70,7 @@ def etcd(tmp_path: Path) -> Iterator[ConfiguredEtcd]:
 
 
 def test_warning_comes_while_writes_still_succeed(etcd: ConfiguredEtcd) -> None:
-    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["ok"], 0)
+    assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == ([], 0)
     while not read_space(etcd.store.gateway).members[etcd.url].is_near_quota():
         etcd.write(1)
     assert (etcd.read_levels("quota"), etcd.read_metric("near_quota")) == (["warn"], 1)
@@ -90,12 +90,12 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     etcd.compact()
     call_member(etcd.url, "maintenance/defragment", {})
     assert isinstance(etcd.store.transact({}, {"a": 1}), Unavailable)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail", "ok"], 1)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail"], 1)
 
     for alarm in call_member(etcd.url, "maintenance/alarm", {"action": "GET"})["alarms"]:
         call_member(etcd.url, "maintenance/alarm", {**alarm, "action": "DEACTIVATE"})
     etcd.write(1)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["ok"], 0)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == ([], 0)
 
 
 def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,7 +104,7 @@ def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pyte
     monkeypatch.setattr(etcd_health, "MAX_KEPT_REVISIONS", 40)
     for writes, level in ((0, "ok"), (5, "warn"), (20, "ok"), (10, "warn")):
         etcd.write(writes)  # the doctor writes ten revisions more
-        assert etcd.read_levels("compaction") == [level]
+        assert etcd.read_levels("compaction") == ([] if level == "ok" else [level])
         assert etcd.read_metric("compaction_overdue") == (level == "warn")
         if level == "warn":
             etcd.compact()

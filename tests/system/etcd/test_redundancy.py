@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.api.doctor import check_store
-from hacore.admin.api.store_checks import check_endpoints
 from hacore.admin.cli import main
+from hacore.admin.explain.conditions import WarningCode
 from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME, open_store
 from hacore.node.runtime.lease_messages import listener_key
@@ -76,7 +76,7 @@ def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdC
     for member in ("m1", "m2"):
         text = warnings["etcd_packets_lost", member]
         assert ("from this machine" in text, "MTU" in text, "quorum" in text) == (True, True, False)
-    assert ["MTU" in finding.fix for finding in check_endpoints(tmp_path)] == [True, True]
+    assert [condition.code for condition in check_store(tmp_path, "")].count(WarningCode.ETCD_PACKETS_LOST) == 2
 
     assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000}").exit_code == 0
     cluster.net.drop_large_answers(0)

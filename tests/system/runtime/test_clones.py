@@ -80,7 +80,7 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     assert "another machine has tried to run as node1" in cluster.run_hacore("status").stdout
     assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("metrics").stdout
     findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
-    assert [finding["level"] for finding in findings if finding["subject"] == "machine"] == ["fail"]
+    assert [finding["level"] for finding in findings if finding["code"] == "node_not_registered"] == ["fail"]
 
 
 def test_repeated_requests_for_a_restart_do_not_kill_the_lrm(cluster: ProcessCluster) -> None:

@@ -49,7 +49,6 @@ class HealthyHost:
         patch.setattr(machine_checks, "SYSTEMD_DIR", path)
         patch.setattr(unit_reader, "ENABLED_LINKS", path)
         patch.setattr(machine_checks, "CHRONY_FILES", (path / "chrony.conf",))
-        patch.setattr(machine_checks, "NEEDRESTART_DIR", path / "needrestart")
         patch.setattr(machine_checks, "read_watchdog_status", lambda _: self.watchdog)
         patch.setattr(machine_checks, "unavailable_reason", lambda _: "")
         patch.setattr(machine_checks, "can_abort_connections", lambda: True)
@@ -80,6 +79,5 @@ class HealthyHost:
 
 
 def findings_at(result: Result, level: str) -> set[str]:
-    """Return the codes of the findings; for the level ok, the subjects."""
-    key = "subject" if level == "ok" else "code"
-    return {finding[key] for finding in json.loads(result.stdout) if finding["level"] == level}
+    """Return the codes of the conditions that the doctor has printed with this level."""
+    return {condition["code"] for condition in json.loads(result.stdout) if condition["level"] == level}

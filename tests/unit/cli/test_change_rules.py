@@ -100,7 +100,7 @@ def test_conflict_is_explained_and_blocks_only_the_newcomer(cluster: FakeCluster
     assert problem in cluster.run("status").stdout
     (cluster.directory / "events.jsonl").touch()
     findings = json.loads(cluster.run("doctor", "--json").stdout)
-    assert [problem in finding["text"] for finding in findings if finding["code"] == "conflict_not_admitted"] == [True]
+    assert [problem in finding["text"] for finding in findings if finding["code"] == "service_conflict"] == [True]
     cluster.run_ok("set", "unit:web", "--stop-timeout", "5")
     cluster.run_ok("set", "group:a", "--set", "a.unit=free.service")
     settle(cluster)

@@ -1,6 +1,7 @@
 """``hacore doctor`` on a healthy machine, and on machines with one problem each."""
 
 import json
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -9,13 +10,12 @@ from typing import NoReturn
 
 import pytest
 
-from hacore.admin.api import doctor, machine_checks, store_checks
+from hacore.admin.api import doctor, machine_checks, status_reader, store_checks
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.api.status_reader import StatusReader
-from hacore.admin.explain.findings import FindingCode
+from hacore.admin.explain.conditions import Subject, WarningCode
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.protocol.requests import Snapshot, Unavailable
@@ -37,23 +37,9 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
     result = host.run_doctor("--json")
     assert result.exit_code == 0, result.output
     assert findings_at(result, "fail") == set()
-    assert findings_at(result, "warn") == {"node_stopped"}
-    passed = {
-        "config",
-        "state",
-        "store",
-        "timing",
-        "latency",
-        "service",
-        "fencing",
-        "watchdog",
-        "clock",
-        "unit",
-        "groups",
-    }
-    assert findings_at(result, "ok") == passed
+    assert findings_at(result, "warn") == {"unit_inactive"}
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
-    assert host.run_doctor().stdout.count("->") == 1
+    assert host.run_doctor().stdout.count("\n") == 1
 
 
 def add_guests_with_one_disk(host: HealthyHost) -> None:
@@ -65,23 +51,23 @@ def add_guests_with_one_disk(host: HealthyHost) -> None:
 ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "invalid config": ("config_invalid", lambda host: host.write("nod = 1\n")),
     "two guests with one disk": ("service_disk_conflict", add_guests_with_one_disk),
-    "no node name": ("config_no_node", lambda host: host.write("")),
-    "world-writable state": ("state_writable", lambda host: (host.path / "state").chmod(0o777)),
-    "readable state": ("state_readable", lambda host: (host.path / "state").chmod(0o755)),
-    "not a member": ("store_not_member", lambda host: host.cluster.put(MEMBERS, ["node2"])),
-    "no cluster": ("store_no_cluster", lambda host: host.cluster.put(MEMBERS, None)),
-    "unsafe timing": ("timing_invalid", lambda host: host.cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})),
-    "slow store": ("latency_too_high", lambda host: host.set_write_latency(0.31)),
+    "no node name": ("config_invalid", lambda host: host.write("")),
+    "world-writable state": ("file_exposed", lambda host: (host.path / "state").chmod(0o777)),
+    "readable state": ("file_exposed", lambda host: (host.path / "state").chmod(0o755)),
+    "not a member": ("node_not_registered", lambda host: host.cluster.put(MEMBERS, ["node2"])),
+    "no cluster": ("node_not_registered", lambda host: host.cluster.put(MEMBERS, None)),
+    "unsafe timing": ("invalid_document", lambda host: host.cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})),
+    "slow store": ("store_too_slow", lambda host: host.set_write_latency(0.31)),
     "no watchdog": ("watchdog_unusable", lambda host: host.change_watchdog(problem="there is no watchdog")),
-    "emulated watchdog": ("watchdog_emulated", lambda host: host.change_watchdog(uses=None)),
+    "emulated watchdog": ("watchdog_unusable", lambda host: host.change_watchdog(uses=None)),
     "coarse clock": ("clock_coarse", lambda host: (host.path / "clock").write_text("jiffies\n")),
     "service enabled in systemd": ("service_other_starter", lambda host: host.enable_service()),
     "group without members": (
         "service_unchecked",
         lambda host: host.cluster.put("resources", {"group:a": {"node": "node1"}}),
     ),
-    "world-writable config": ("config_exposed", lambda host: (host.directory / CONFIG_NAME).chmod(0o666)),
-    "fence device without status": ("fencing_device_failed", lambda host: host.program_outputs.update(power="?")),
+    "world-writable config": ("file_exposed", lambda host: (host.directory / CONFIG_NAME).chmod(0o666)),
+    "fence device without status": ("fence_device_failed", lambda host: host.program_outputs.update(power="?")),
 }
 
 
@@ -92,7 +78,6 @@ def test_each_problem_is_an_error(host: HealthyHost, case: str) -> None:
     apply(host)
     result = host.run_doctor("--json")
     assert (result.exit_code, findings_at(result, "fail")) == (1, {code})
-    assert all(finding["fix"] for finding in json.loads(result.stdout) if finding["level"] != "ok")
 
 
 INSECURE_ETCD = """
@@ -107,14 +92,9 @@ LOGIN = 'user = "hacore"\npassword_file = "password"'
 
 
 INSECURE_CASES = [
-    (LOGIN, "plain-http", "etcd_plain_http"),
-    ("", "no-authentication", "etcd_no_authentication"),
-    (LOGIN, "readable-files", "secret_readable"),
-]
-CERTIFICATE_CASES = [
-    (100, "ok", "certificate"),
-    (700, "warn", "certificate_expiring"),
-    (800, "fail", "certificate_invalid"),
+    (LOGIN, "plain-http", "etcd_unprotected"),
+    ("", "no-authentication", "etcd_unprotected"),
+    (LOGIN, "readable-files", "file_exposed"),
 ]
 
 
@@ -127,11 +107,10 @@ def test_insecure_settings_fail_unless_accepted(host: HealthyHost, login: str, r
         host.write(INSECURE_ETCD.format(accepted=", ".join(f'"{name}"' for name in accepted), login=login))
         result = host.run_doctor("--json")
         assert findings_at(result, "fail") == failures, "and no store answers"
-    assert "accepted in hacore.toml" in result.stdout
 
 
-@pytest.mark.parametrize(("age_days", "level", "code"), CERTIFICATE_CASES)
-def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: str) -> None:
+@pytest.mark.parametrize(("age_days", "is_valid"), [(100, True), (800, False)])
+def test_certificate_expiry(host: HealthyHost, age_days: int, is_valid: bool) -> None:
     then = datetime.now(UTC) - timedelta(days=age_days)
     authority = CertificateAuthority.create(then)
     pair = authority.issue([], then)
@@ -145,21 +124,16 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, level: str, code: 
     settings = 'ca = "ca.pem"\ncert = "client.pem"\nkey = "client.key"'
     host.write(f'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["https://127.0.0.1:9"]\n{settings}\n')
     result = host.run_doctor("--json")
-    assert code in findings_at(result, level)
+    assert ("certificate_invalid" not in findings_at(result, "fail")) == is_valid
 
 
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "store near the limit": ("latency_little_headroom", lambda host: host.set_write_latency(0.15)),
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
-    "unit disabled": ("unit_disabled", lambda host: host.program_outputs.update(hacore="UnitFileState=disabled")),
-    "no unit": ("unit_disabled", lambda host: host.program_outputs.update(hacore="UnitFileState=")),
-    "unit not reloaded": (
-        "unit_changed",
-        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nNeedDaemonReload=yes"),
-    ),
+    "unit disabled": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=disabled")),
+    "no unit": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=")),
     "unit without delegation": (
-        "unit_no_delegation",
+        "groups_unavailable",
         lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nDelegate=no"),
     ),
     "chronyd changes the clock's rate": (
@@ -174,7 +148,6 @@ WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         "kernel_no_tcp_abort",
         lambda host: host.patch.setattr(machine_checks, "can_abort_connections", lambda: False),
     ),
-    "needrestart may restart it": ("unit_needrestart", lambda host: (host.path / "needrestart").mkdir()),
     "Pacemaker runs": ("pacemaker_found", lambda host: host.program_outputs.update(pacemaker="active")),
     "Pacemaker starts at boot": ("pacemaker_found", lambda host: host.program_outputs.update(pacemaker="enabled")),
     "old version running": (
@@ -190,7 +163,8 @@ def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     host.set_write_latency(0.0)  # independent of the load on this machine
     apply(host)
     result = host.run_doctor("--json")
-    assert (result.exit_code, findings_at(result, "warn")) == (0, {"node_stopped", code})
+    codes = sorted(condition["code"] for condition in json.loads(result.stdout))
+    assert (result.exit_code, codes) == (0, sorted(["unit_inactive", code])), "the node itself does not run"
 
 
 def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
@@ -213,7 +187,8 @@ def test_local_cluster_is_checked(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, "damaged")
     result = cluster.run("doctor", "--json")
     assert result.exit_code == 1
-    assert findings_at(result, "fail") - {"latency_too_high"} == {"document_invalid", "cluster_stopped"}
+    assert findings_at(result, "fail") - {"store_too_slow"} == {"invalid_document"}
+    assert "local_cluster_stopped" in findings_at(result, "warn")
 
 
 def raise_on_call(error: Exception) -> Callable[..., NoReturn]:
@@ -267,9 +242,15 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.patch.setattr(store_checks, "read_version", lambda _: "3.5.5")
     host.patch.setattr(store_checks, "read_space", raise_on_call(StoreError("no answer")))
-    for module in ("store_checks", "status_reader"):
-        host.patch.setattr(f"hacore.admin.api.{module}.read_member_health", lambda _: health or make_etcd())
+    host.patch.setattr(status_reader, "read_member_health", lambda _: health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
+
+
+def test_doctor_shows_all_warnings_of_status(host: HealthyHost) -> None:
+    use_old_etcd(host, make_etcd(expiry_s=time.time() + 3 * 86400))
+    warnings = host.cluster.run_json("status")["warning_details"]
+    assert [warning["code"] for warning in warnings] == ["certificate_expiring"]
+    assert warnings[0]["problem"] in host.run_doctor().stdout
 
 
 def make_pair(host: HealthyHost, takeover: str = "inactive") -> None:
@@ -280,7 +261,7 @@ def make_pair(host: HealthyHost, takeover: str = "inactive") -> None:
 def test_pair_without_a_store_is_referred_to_its_takeover(host: HealthyHost) -> None:
     make_pair(host, "active")
     result = host.run_doctor("--json")
-    assert findings_at(result, "warn") == {"node_stopped", "etcd_member_down", "etcd_no_majority"}
+    assert findings_at(result, "warn") == {"unit_inactive", "etcd_member_down", "etcd_no_majority"}
     assert "systemctl status hacore-takeover" in result.stdout
 
 
@@ -288,86 +269,67 @@ def ping_node2_in_vain(host: HealthyHost) -> None:
     host.patch.setattr(doctor, "ask_peers", lambda *_: {"node2": PeerStatus(2378, [], [])})
 
 
-def make_local(host: HealthyHost) -> None:
-    host.write("")
-    (host.directory / "events.jsonl").touch()
-
-
-def break_local_nodes(host: HealthyHost) -> None:
-    """Make it a local cluster without heartbeats and without a master, in which node2 is off."""
-    make_local(host)
-    host.patch.setattr(doctor, "read_power", lambda _: {"node1": "on", "node2": "off"})
-    host.patch.setattr(StatusReader, "_watch_master", lambda _: (host.cluster.snapshot(), False))
-
-
-def change_status(host: HealthyHost, **fields: object) -> None:
-    host.cluster.put(STATUS, {**host.cluster.value(STATUS), **fields})
-
-
 OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "access_denied": (
+    "config_invalid without access": (
         "fail",
         lambda host: host.patch.setattr(machine_checks, "lock_holder_pid", raise_on_call(PermissionError(13, "no"))),
     ),
-    "authority_single_copy": ("warn", lambda host: host.cluster.put("authority/node1", True)),
     "autostart_found": (
         "warn",
         lambda host: host.patch.setattr(doctor, "check_machine", lambda: SimpleNamespace(found=["a guest starts"])),
     ),
-    "cluster_stopped": ("fail", make_local),
-    "cluster_warning": ("warn", lambda host: change_status(host, shutdown=True)),
     "compaction_off": ("warn", fill_etcd),
-    "conflict_not_admitted": ("fail", lambda host: change_status(host, held_back={"unit:web": "it runs on node3"})),
     "corosync_little_headroom": ("warn", pretend_pmxcfs),
     "corosync_too_slow": ("fail", lambda host: pretend_pmxcfs(host, token_s=100.0)),
-    "corosync_unchecked": ("warn", break_pmxcfs),
-    "disk_low": ("warn", lambda host: host.patch.setattr(machine_checks, "MIN_FREE_MIB", 2**60)),
-    "document_invalid": ("fail", lambda host: host.cluster.put("rules", {"rule": 1})),
+    "store_unchecked on pmxcfs": ("warn", break_pmxcfs),
     "document_large": ("warn", use_old_etcd),
     **{code.value: ("warn", partial(use_old_etcd, health=health)) for code, health in ETCD_EXAMPLES.items()},
     "etcd_member_down": ("warn", use_old_etcd),
     "etcd_unsafe_version": ("fail", use_old_etcd),
-    "machine_refused": ("fail", lambda host: host.patch.setattr(Registration, "explain_refusal", lambda *_: "a clone")),
-    "master_inactive": ("fail", break_local_nodes),
-    "node_off": ("warn", break_local_nodes),
-    "node_silent": ("fail", break_local_nodes),
-    "node_stopped": ("warn", lambda _: None),
-    "peers_no_address": ("warn", ping_node2_in_vain),
-    "peers_unreachable": ("warn", ping_node2_in_vain),
+    "node_not_registered": (
+        "fail",
+        lambda host: host.patch.setattr(Registration, "explain_refusal", lambda *_: "a clone"),
+    ),
+    "peer_unreachable": ("warn", ping_node2_in_vain),
     "plugin_broken": (
         "fail",
         lambda host: host.patch.setattr(SERVICE_TYPES, "load_all", lambda: ({}, ["x is broken; uninstall it"])),
     ),
-    "pmxcfs_member_down": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
+    "pmxcfs_no_redundancy without a member": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
     "pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
-    "pmxcfs_unchecked": ("fail", break_pmxcfs),
     "quota_exceeded": ("fail", fill_etcd),
     "quota_near": ("warn", fill_etcd),
-    "quota_unchecked": ("warn", fill_etcd),
-    "secret_missing": ("fail", lambda host: host.write(INSECURE_ETCD.format(accepted="", login=LOGIN))),
-    "service_local_data": (
-        "warn",
-        lambda host: host.patch.setattr(SystemdDriver, "check_recovery", lambda *_: "a disk"),
+    "store_unchecked on etcd": ("warn", fill_etcd),
+    "config_invalid without a secret": (
+        "fail",
+        lambda host: host.write(INSECURE_ETCD.format(accepted="", login=LOGIN)),
     ),
-    "service_not_startable": ("warn", lambda host: host.cluster.put("prerequisites/node2", {"unit:web": "no unit"})),
+    "local_data": ("warn", lambda host: host.patch.setattr(SystemdDriver, "check_recovery", lambda *_: "a disk")),
+    "start_may_fail": ("warn", lambda host: host.cluster.put("prerequisites/node2", {"unit:web": "no unit"})),
     "store_unavailable": (
         "fail",
         lambda host: host.patch.setattr(doctor, "_measure_write_s", raise_on_call(StoreError("no answer"))),
     ),
-    "takeover_inactive": ("warn", make_pair),
-    "unit_no_systemd": ("warn", lambda host: host.patch.setattr(machine_checks, "SYSTEMD_DIR", host.path / "none")),
+    "unit_inactive in a pair": ("warn", make_pair),
+    "unit_inactive without systemd": (
+        "warn",
+        lambda host: host.patch.setattr(machine_checks, "SYSTEMD_DIR", host.path / "none"),
+    ),
 }
-"""By code: its level, and a change that causes it, possibly among other findings."""
+"""By a name that begins with the code: its level, and a change that causes it, possibly among other findings."""
 
 
-@pytest.mark.parametrize("code", OTHER_CASES)
-def test_finding_has_its_level(host: HealthyHost, code: str) -> None:
-    level, apply = OTHER_CASES[code]
+@pytest.mark.parametrize("case", OTHER_CASES)
+def test_finding_has_its_level(host: HealthyHost, case: str) -> None:
+    level, apply = OTHER_CASES[case]
     apply(host)
-    assert code in findings_at(host.run_doctor("--json"), level)
+    found = json.loads(host.run_doctor("--json").stdout)
+    new = [condition for condition in found if condition["problem"] != "hacore is not running"]
+    assert (case.split(maxsplit=1)[0], level) in [(condition["code"], condition["level"]) for condition in new]
 
 
 def test_each_code_has_a_case() -> None:
     tested = {code for code, _ in (*ERROR_CASES.values(), *WARNING_CASES.values())}
-    tested |= {code for _, _, code in (*INSECURE_CASES, *CERTIFICATE_CASES)}
-    assert {*FindingCode} - tested - OTHER_CASES.keys() == set()
+    tested |= {code for _, _, code in INSECURE_CASES} | {"certificate_invalid"}
+    tested |= {case.split()[0] for case in OTHER_CASES}
+    assert {code for code in WarningCode if code.subject is Subject.MACHINE} - tested == set()

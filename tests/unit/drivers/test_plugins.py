@@ -179,7 +179,7 @@ def test_broken_plug_in_is_refused_and_reported(install: Install, sources: list[
     with pytest.raises(DriverUnavailableError, match=f"^disk:a: .*{message}"):
         find_driver("disk:a")
     (finding,) = check_service_types()
-    assert re.search(message, f"{finding.text}; {finding.fix}")
+    assert re.search(message, finding.text)
     assert find_driver("proc:a")
 
 

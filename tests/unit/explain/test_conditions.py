@@ -290,14 +290,13 @@ def test_all_commands_agree(code: WarningCode) -> None:
 
     assert (condition in status.warnings) == code.is_warning
     assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
-    findings = [finding.text for finding in doctor._report_conditions(view, doctor.OWN_FINDINGS)]
-    assert (condition.problem in findings) == (code.is_warning or code in doctor.OWN_FINDINGS)
+    assert (condition in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
     for sid in ("", WEB):
         answer = explain_waiting(view, ClusterHistory(), sid)
         if code.subject is Subject.SERVICE or not sid:
             assert (condition.problem in answer.short) == code.is_waited_for
             is_step = any(condition.problem in step.text for step in answer.then)
-            assert is_step == (code.severity is Severity.WARNING)
+            assert is_step == (code.severity in {Severity.WARNING, Severity.FAILURE})
     if code.subject is Subject.SERVICE and code.severity in {Severity.WARNING, Severity.ADVICE}:
         assert condition in find_request_warnings(view, {WEB: [code]})
 
@@ -389,7 +388,7 @@ REQUESTS: dict[WarningCode, Callable[[Cluster, FakeCluster, pytest.MonkeyPatch],
     WarningCode.WILL_NOT_STAY: migrate_from_preferred_node,
     WarningCode.RECOVERED_INSTEAD: relocate_from_lost_node,
     WarningCode.LOCAL_DATA: add_service_with_local_data,
-    WarningCode.COROSYNC_TIMING: change_timing_without_corosync,
+    WarningCode.STORE_UNCHECKED: change_timing_without_corosync,
     WarningCode.NEEDED_FOR_QUORUM: drain_only_etcd_member,
     WarningCode.NODES_DIFFER: apply_file_with_other_nodes,
 }
@@ -403,7 +402,8 @@ def test_request_has_its_advice(code: WarningCode, cluster: FakeCluster, monkeyp
 
 
 def test_each_code_has_an_example() -> None:
-    assert [code for code in WarningCode if code not in EXAMPLES and code not in REQUESTS] == [], "add it to EXAMPLES"
+    of_cluster = [code for code in WarningCode if code.subject is not Subject.MACHINE]  # test_doctor.py has the others
+    assert [code for code in of_cluster if code not in EXAMPLES and code not in REQUESTS] == [], "add it to EXAMPLES"
 
 
 def test_group_that_is_starting_shows_its_progress() -> None:

@@ -18,7 +18,7 @@ from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.findings import Finding, FindingCode
+from hacore.admin.explain.conditions import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.watchdog_tools import driver_modules
@@ -81,10 +81,9 @@ START_TIMEOUT_S = 120.0
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
 ABOUT_OTHER_MACHINES = {
-    FindingCode.ETCD_MEMBER_DOWN,
-    FindingCode.PEERS_NO_ADDRESS,
-    FindingCode.ETCD_SINGLE_MEMBER,
-    FindingCode.AUTHORITY_SINGLE_COPY,
+    WarningCode.ETCD_MEMBER_DOWN,
+    WarningCode.ETCD_SINGLE_MEMBER,
+    WarningCode.AUTHORITY_SINGLE_COPY,
 }
 """Warnings that are expected until all machines have joined."""
 
@@ -94,7 +93,7 @@ class Setup(NamedTuple):
 
     node: str | None
     etcd_members: list[str]
-    warnings: list[Finding]
+    warnings: list[Condition]
     is_pair: bool = False
 
     @property
@@ -168,8 +167,10 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
     if config.is_pair:
         start_unit("hacore-takeover")
     report("running the doctor")
-    if failures := [f"{found.text}; {found.fix}" for found in run_checks(directory) if found.level == "fail"]:
-        raise RefusedError(f"{'. '.join(failures)}. Then repeat this command")
+    try:
+        refuse_failures(run_checks(directory))
+    except RefusedError as problem:
+        raise RefusedError(f"{problem}. Then repeat this command") from None
     start_daemons(directory, report)
     return summarise(directory, etcd_members)
 
@@ -184,11 +185,11 @@ def start_daemons(directory: Path, report: Report) -> None:
 
 
 def summarise(directory: Path, etcd_members: list[str]) -> Setup:
-    """Return the result for this machine, with the findings of the doctor."""
+    """Return the result for this machine, with the warnings of the doctor."""
     config = load_config(directory)
     is_incomplete = isinstance(config.store, EtcdBackend) and len(etcd_members) < len(config.store.endpoints)
     expected = ABOUT_OTHER_MACHINES if is_incomplete else set()
-    warnings = [found for found in run_checks(directory) if found.level != "ok" and found.code not in expected]
+    warnings = [found for found in run_checks(directory) if found.code not in expected]
     return Setup(config.node or None, sorted(etcd_members), warnings, config.is_pair)
 
 
