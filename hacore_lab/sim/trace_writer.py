@@ -5,7 +5,6 @@ Each boot of a simulated node has its own clock, so it has its own boot id in th
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache
@@ -14,12 +13,10 @@ from typing import IO, Any
 
 import msgspec
 
-from hacore.core.protocol.requests import JSON, Document, Request, Snapshot
+from hacore.core.protocol.requests import Request
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE, is_routine, process_start, request_line
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.trace_check.decoding import as_recorded
-from hacore_lab.trace_check.reader import Line, Traces
 
 
 @contextmanager
@@ -36,36 +33,6 @@ def write_traces(sim: Simulator, directory: Path | None) -> Iterator[None]:
         if directory:
             Tracer(sim, lambda name, line: open_file(name).write(msgspec.json.encode(line) + b"\n"))
         yield
-
-
-def record_in_memory(sim: Simulator) -> Traces:
-    """Record the daemons' traces from now on. The result grows as the simulation continues.
-
-    Reads of an unchanged document share its recorded form, which would otherwise take most of the time and memory.
-    """
-    traces, numbers = Traces(), Counter[str]()
-    documents: dict[str, Document] = {}
-    recorded: dict[str, JSON] = {}
-
-    def record_snapshot(snapshot: Snapshot) -> JSON:
-        for key, document in snapshot.documents.items():
-            if documents.get(key) is not document:
-                documents[key], recorded[key] = document, as_recorded(document)
-        return {"documents": {key: recorded[key] for key in snapshot.documents}, "revision": snapshot.revision}
-
-    def append(name: str, line: dict[str, Any]) -> None:
-        numbers[name] += 1
-        place = f"{name}:{numbers[name]}"
-        if name == HARDWARE_EVENTS_FILE:
-            traces.hardware.append(Line.of(place, "hardware", line, line["boot"]))
-        elif line.get("request") == "Read" and "Snapshot" in line["answer"]:
-            answer = {"Snapshot": record_snapshot(line.pop("answer")["Snapshot"])}
-            traces.add_line(place, {**as_recorded(line), "answer": answer})
-        else:
-            traces.add_line(place, as_recorded(line))
-
-    Tracer(sim, append)
-    return traces
 
 
 class Tracer:

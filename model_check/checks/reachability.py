@@ -79,9 +79,3 @@ def _find_missing(configs: Sequence[ModelConfig], checks: Sequence[Check]) -> It
             if not check.reached[name]:
                 yield f"never in {config.name}: {REACHABILITY_PROPERTIES[name].sentence}"
         yield from (f"{row} never fires in {config.name}" for row in config.new_rows if not check.fired.get(row))
-
-
-def model_rows(tables: Mapping[str, Table]) -> set[str]:
-    """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
-    in_own_model = {row.id for name in ("watchdog", "copy", "replica", "takeover") for row in tables[name].rows}
-    return {row.id for row in observable_rows(tables)} - UNREACHABLE_ROWS.keys() | in_own_model

@@ -13,9 +13,9 @@ from hacore.core.protocol.properties import PropertyDeclaration
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
 from hacore_lab.trace_check.reader import Traces, merge_traces
+from tests.simulation.memory_traces import record_in_memory
 
 HACORE_TABLES = dict(TABLES)
 FOREIGN_PROTOCOL_OPTIONS = frozenset({"tables", "crm", "lrm", "mux", "worker"})

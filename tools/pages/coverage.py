@@ -19,9 +19,9 @@ from hacore_lab.local.demo import TIMING, Demo
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.reader import ProcessRun, Traces, read_traces
-from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
+from model_check.checks.reachability import UNREACHABLE_ROWS, observable_rows
+from tests.simulation.memory_traces import record_in_memory
 
 
 @dataclass(slots=True)
@@ -182,6 +182,12 @@ def focused_runs() -> Iterator[FaultRun]:
             FaultRun(number, assign_round_robin(2, 2), 60.0, fault_kinds=kinds.split(), nodes=2)
             for number in COMBINATION_SEEDS
         )
+
+
+def model_rows(tables: Mapping[str, Table]) -> set[str]:
+    """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
+    in_own_model = {row.id for name in ("watchdog", "copy", "replica", "takeover") for row in tables[name].rows}
+    return {row.id for row in observable_rows(tables)} - UNREACHABLE_ROWS.keys() | in_own_model
 
 
 def measure_simulated() -> Coverage:

@@ -11,10 +11,10 @@ from hacore.core.manager.dry_run import find_shortages
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
 from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
 

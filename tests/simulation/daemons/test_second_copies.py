@@ -12,11 +12,11 @@ from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
 from hacore_lab.trace_check.conformance import check_steps
 from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests

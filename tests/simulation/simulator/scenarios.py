@@ -11,9 +11,9 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.checker import check_merged
 from hacore_lab.trace_check.reader import merge_traces
+from tests.simulation.memory_traces import record_in_memory
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"
 PATHS = sorted(DIRECTORY.glob("*.json"))

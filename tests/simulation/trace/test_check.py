@@ -18,13 +18,14 @@ from hacore.admin.cli import main
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import record_in_memory, write_traces
+from hacore_lab.sim.trace_writer import write_traces
 from hacore_lab.trace_check.checker import check, check_merged
 from hacore_lab.trace_check.conformance import check_steps
 from hacore_lab.trace_check.reader import Traces, merge_traces, read_traces
 from hacore_lab.trace_check.trace_safety import TraceSafetyChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
+from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, find_checked_lines, load, simulate, write
 from tests.simulation.tracing import untraced

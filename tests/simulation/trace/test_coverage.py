@@ -9,7 +9,7 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore_lab.trace_check.reader import read_traces
-from model_check.checks.reachability import UNREACHABLE_ROWS, model_rows
+from model_check.checks.reachability import UNREACHABLE_ROWS
 from tests.simulation.trace.forgeries import TraceLine, write
 from tools.pages.coverage import (
     FAULT_SEEDS,
@@ -18,6 +18,7 @@ from tools.pages.coverage import (
     UNSEEN_REASONS,
     Coverage,
     coverage_page,
+    model_rows,
     possible_pairs,
     possible_values,
     seed_runs,

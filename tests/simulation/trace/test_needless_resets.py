@@ -4,10 +4,10 @@ import pytest
 
 from hacore.core.protocol.properties import NO_NEEDLESS_RESET
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.needless_resets import find_needless_resets
 from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
+from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.past_bugs.bugs import BUGS
 from tests.simulation.trace.test_explain import (
     SERVICES,

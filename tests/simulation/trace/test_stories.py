@@ -6,8 +6,8 @@ import pytest
 
 from hacore_lab.diagrams.dot import STORIES, Story
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.sim.trace_writer import record_in_memory
 from hacore_lab.trace_check.reader import merge_traces
+from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.tracing import untraced
 
