@@ -9,10 +9,11 @@ from typing import Any
 
 from hacore.core.documents.schema import dump
 from hacore.core.manager.node_lifecycle import MachineBoot, machine_key
-from hacore.core.protocol.requests import Request
+from hacore.core.protocol.requests import EmitEvent, Request
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
 from hacore.node.history.history_store import append
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.history.reset_record import make_reset_entry
 from hacore_lab.local.sqlite import SqliteStore
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
@@ -34,6 +35,9 @@ class _Recorder:
         if process.kind != "mux":
             observer = self._observers[process.node.name, process.root.kind]
             self.entries += observer.observe(request, answer, self.sim.now)
+        elif isinstance(request, EmitEvent) and request.fields.get("to") == "expired":
+            node, has_lrm_ended = process.node, bool(process.machine.vanished_clients)
+            self.entries.append(make_reset_entry(node.name, node.boot_id, self.sim.now, has_lrm_ended=has_lrm_ended))
 
     def on_node_off(self, node: Node, reason: str) -> None:
         pass

@@ -85,7 +85,7 @@ class Explainer:
         self._store, self._reader = store, reader
 
     def fenced(self, node: str) -> Answer:
-        """Explain why the node was fenced last."""
+        """Explain why the node was fenced or reset last."""
         return explain_fencing(*self._read(), node, time_of_day_s())
 
     def outage(self, node: str) -> Answer:

@@ -32,7 +32,7 @@ Times are in seconds, counted from the explained event. Ids in brackets are rows
 
 \b
 Examples:
-  hacore why fenced node2                  why this node was fenced last
+  hacore why fenced node2                  why this node was fenced or reset last
   hacore why outage node2                  how this node got through its last outage of the store, or crash of its LRM
   hacore why moved proc:web                why this service moved to another node last
   hacore why waiting                       what the cluster is waiting for
@@ -56,7 +56,7 @@ def _print(answer: Answer, as_json: bool) -> None:
 @node_argument
 @json_option
 def fenced(node: str, as_json: bool) -> None:
-    """Explain why NODE was fenced last."""
+    """Explain why NODE was fenced or reset last."""
     _print(open_cluster().why().fenced(node), as_json)
 
 

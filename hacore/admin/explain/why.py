@@ -30,6 +30,7 @@ from hacore.core.errors import NotFoundError
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, ClusterHistory, Entry
 from hacore.node.history.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS
+from hacore.node.history.reset_record import RESET_EVENT
 
 INCIDENT_S = 60.0
 """Entries that are further apart belong to different incidents."""
@@ -103,35 +104,95 @@ def _make_not_found_error(history: ClusterHistory, event: str, keys: Sequence[st
 
 
 def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Answer:
-    """Explain the last fencing of a node."""
+    """Explain the last fencing of a node, or a later reset from which it was back before a master marked it."""
     steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
     if is_marked and not (steps and steps[-1].states[-1] == "fence"):
         return build_answer(f"{node} is being fenced.", now_s, (), [_describe_lost_mark(node)])
-    if not steps:
-        _require_member(documents, node)
-        advice = f"run `hacore why outage {node}`" if history.find(node, *OUTAGE_EVENTS) else ""
-        raise _make_not_found_error(history, f"fencing of {node}", [FAILOVERS], advice)
-    mark = find_mark(history, node, steps[-1].revision)
-    first = mark or steps[-1]
+    resets = history.find(node, RESET_EVENT)
+    if steps:
+        mark = find_mark(history, node, steps[-1].revision)
+        first = mark or steps[-1]
+        later = [it for it in resets if it.at_s > (first.since_s or first.at_s) and it != _find_reset(history, mark)]
+        if is_marked or not later:
+            return _explain_mark(history, first, mark, "is being" if is_marked else "was")
+    if resets:
+        course = _list_reset_entries(history, resets[-1])
+        short = f"{node} was reset.{_join_sentences(_describe_reset(history, course))}"
+        return build_answer(short, resets[-1].at_s, describe_course(history, course))
+    _require_member(documents, node)
+    advice = f"run `hacore why outage {node}`" if history.find(node, *OUTAGE_EVENTS) else ""
+    raise _make_not_found_error(history, f"fencing of {node}", [FAILOVERS], advice)
+
+
+def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, verb: str) -> Answer:
+    """Explain the fencing whose ``first`` recorded decision is its mark, unless the history lacks that."""
+    node = first.node
     decisions = [
         entry
         for entry in history.find(node, "node_state", "service_state")
         if entry.revision >= first.revision and not FENCING_STATES.isdisjoint(entry.states)
     ]
-    short = f"{describe_fencing(node, mark, 'is being' if is_marked else 'was')}.{_describe_fate(history, mark)}"
+    short, missing = f"{describe_fencing(node, mark, verb)}.", []
+    if mark is None:
+        missing.append(_describe_lost_mark(node))
+    elif fate := _describe_fate(history, mark):
+        short += _join_sentences(fate)
+    elif not _find_return(history, mark):
+        missing.append(f"the records of {node} itself, which it adds to the history when it is back")
     course = [*_describe_circumstances(history, mark), *describe_course(history, decisions)]
-    return build_answer(short, first.at_s, course, [] if mark else [_describe_lost_mark(node)])
+    return build_answer(short, first.at_s, course, missing)
+
+
+def _join_sentences(texts: Iterable[str]) -> str:
+    return "".join(f" {text[0].upper()}{text[1:]}." for text in texts)
 
 
 def _describe_lost_mark(node: str) -> str:
     return f"the decision that marked {node} for fencing, of which there is no record"
 
 
+def _find_end_s(history: ClusterHistory, mark: Entry) -> float:
+    """Return the time after which a marked node's entries are no longer about that fencing."""
+    back = _find_return(history, mark)
+    return min(mark.at_s + INCIDENT_S, back.at_s + EMIT_DELAY_S if back else inf)
+
+
 def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
     """Return what was recorded about a marked node from its last heartbeat to its return."""
-    begin_s, back = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_return(history, mark)
-    end_s = min(mark.at_s + INCIDENT_S, back.at_s + EMIT_DELAY_S if back else inf)
+    begin_s, end_s = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_end_s(history, mark)
     return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
+
+
+def _find_reset(history: ClusterHistory, mark: Entry | None) -> Entry | None:
+    """Return the reset that has ended the boot in which a node was marked; None if the node has recorded none.
+
+    Its entry may be older than the last heartbeat, because the daemons run until the hardware's timeout has passed.
+    """
+    if mark is None:
+        return None
+    last_seen_s = mark.since_s or mark.at_s
+    # The nodes of a local cluster keep their boot id, so only a start separates their boots.
+    starts_s = [entry.at_s for entry in history.find(mark.node, "node_started") if entry.at_s <= last_seen_s]
+    begin_s, end_s = max([last_seen_s - INCIDENT_S, *starts_s]), _find_end_s(history, mark)
+    resets = (entry for entry in history.find(mark.node, RESET_EVENT) if begin_s <= entry.at_s <= end_s)
+    return next((entry for entry in resets if mark.about.get("boot") in {"", entry.about.get("boot")}), None)
+
+
+def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
+    """Return the entry of a reset; before it, that of the LRM's kill if that was the last thing to happen."""
+    entries = history.find(reset.node, *KILL_EVENTS, "lock_renewed", "node_started")
+    earlier = (entry for entry in entries if 0 <= reset.at_s - entry.at_s < INCIDENT_S)
+    last = max(earlier, key=lambda entry: entry.at_s, default=None)
+    return [last, reset] if last and last.event in KILL_EVENTS else [reset]
+
+
+def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[str]:
+    """Describe the result of :func:`_list_reset_entries`, and whether it is about the node's last boot."""
+    reset, texts = entries[-1], [describe_entry(history, entry) for entry in entries]
+    boots = {entry.about.get("boot") for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
+    if len(boots - {reset.about.get("boot")}) > 1:
+        texts.append(f"it has gone down again since, for an unknown reason; see `hacore history {reset.node}`")
+    return texts
 
 
 def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
@@ -146,15 +207,15 @@ def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
     return start or online
 
 
-def _describe_fate(history: ClusterHistory, mark: Entry | None) -> str:
+def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
     """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
-    if mark is None:
-        return ""
+    if reset := _find_reset(history, mark):
+        return _describe_reset(history, _list_reset_entries(history, reset))
     texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
     back, boot = _find_return(history, mark), mark.about.get("boot")
     if boot and back and back.about.get("boot", boot) != boot:
-        texts.append(f"the whole machine went down: {mark.node} came back with a new boot id")
-    return "".join(f" {text[0].upper()}{text[1:]}." for text in texts[-2:])
+        texts.append(f"the whole machine went down: {mark.node} came back with a new boot id, and no record of a reset")
+    return texts[-2:]
 
 
 def _describe_circumstances(history: ClusterHistory, mark: Entry | None) -> list[Evidence]:
@@ -166,7 +227,8 @@ def _describe_circumstances(history: ClusterHistory, mark: Entry | None) -> list
         for entry in history.find(mark.host, "master_changed")
         if entry.about.get("previous") == mark.node and mark.since_s <= entry.at_s <= mark.at_s
     ]
-    steps = describe_course(history, [*elections, *_list_own_events(history, mark), _find_return(history, mark)])
+    own_events = [*_list_own_events(history, mark), _find_reset(history, mark)]
+    steps = describe_course(history, [*elections, *own_events, _find_return(history, mark)])
     if mark.since_s:
         steps.append(Evidence(mark.since_s, f"{mark.node} wrote its heartbeat for the last time"))
     return steps

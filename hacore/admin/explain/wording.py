@@ -31,6 +31,7 @@ SENTENCES = {
     "services_killed": "the LRM of {node} killed {services} ({why_killed})",
     "reset_needed": "the LRM of {node} had to give up {services} ({why_killed}), and a kill was not enough: {reasons}",
     "kill_failed": "the LRM of {node} could not verify the end of {services}, which it had to kill ({why_killed})",
+    "node_reset": "the watchdog of {node} reset the machine, because {cause}",
     "store_unavailable": "the store did not answer {node}: {reason}",
     "service_started": "{subject} runs on {node}",
     "member_failed": "member failed: {member} on {node}",

@@ -54,6 +54,8 @@ MAX_DIFFERENCES = 20
 BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version"})
 """The fields of a service that commands write for the daemons."""
 
+_encode_sorted = msgspec.json.Encoder(order="sorted").encode  # the store does not keep the order of keys
+
 
 class _Document(msgspec.Struct):
     entries: list[JSON] = []
@@ -74,8 +76,8 @@ def append(store: Store, key: str, new: Sequence[Entry]) -> None:
     for _ in range(MAX_ATTEMPTS):
         seen = _read(store, key)[key]
         entries, dropped_until_s = _parse(seen.value)
-        known = set(map(msgspec.json.encode, entries))
-        entries += [entry for entry in new if msgspec.json.encode(entry) not in known]
+        known = set(map(_encode_sorted, entries))
+        entries += [entry for entry in new if _encode_sorted(entry) not in known]
         answer = store.transact({key: seen.revision}, {key: _dump_bounded(key, entries, dropped_until_s)})
         if isinstance(answer, Committed):
             return

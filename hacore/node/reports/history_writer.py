@@ -1,7 +1,7 @@
 """Record a daemon's entries in the history.
 
 The daemon does not wait for that, and does not fail for it. Entries wait in memory while the store is unavailable, so
-they are lost if the process ends meanwhile.
+they are lost if the process ends meanwhile. Only those that explain a reset also wait on the disk.
 """
 
 from __future__ import annotations
@@ -10,15 +10,21 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
 from typing import Any
 
-from hacore.core.errors import StoreUnavailableError
-from hacore.core.protocol.requests import Request
+import msgspec
+
+from hacore.core.errors import StoreError, StoreUnavailableError
+from hacore.core.protocol.requests import EmitEvent, Request
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import MAX_QUEUED, Task
-from hacore.node.history.cluster_history import MAX_BYTES, Entry
+from hacore.node.history.cluster_history import FAILOVERS, MAX_BYTES, Entry
 from hacore.node.history.history_store import append
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.history.reset_record import SAVED_EVENTS, get_entry_path, save_entry
 from hacore.node.stores import Store
 
 MAX_PENDING = 1000
@@ -34,10 +40,15 @@ FLUSH_TIMEOUT_S = 1.0
 
 
 class HistoryWriter:
-    """Records what ``observer`` derives. ``warn`` gets each problem that a retry will not fix."""
+    """Records what ``observer`` derives.
 
-    def __init__(self, observer: DaemonObserver, open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
-        self._observer, self._open_store, self._warn = observer, open_store, warn
+    ``home`` is the node's state directory. ``warn`` gets each problem that a retry will not fix.
+    """
+
+    def __init__(
+        self, observer: DaemonObserver, home: Path, open_store: Callable[[], Store], warn: Callable[[str], None]
+    ) -> None:
+        self._observer, self._home, self._open_store, self._warn = observer, home, open_store, warn
         self._observed = deque[Iterable[Entry]](maxlen=MAX_QUEUED)
         self._pending = {key: deque[Entry](maxlen=MAX_PENDING) for key in MAX_BYTES}
         """Only the thread uses these."""
@@ -56,8 +67,15 @@ class HistoryWriter:
             if entries := self._observer.observe(request, answer, time_of_day_s()):
                 self._observed.append(entries)
                 self._wake.set()
+                if isinstance(request, EmitEvent) and request.event in SAVED_EVENTS:
+                    # A thread of its own: the disk may hang, and the other thread may be waiting for the store.
+                    Task("save entry", partial(save_entry, self._home, *entries), self._report).start()
         except Exception as problem:
             self._report(problem)
+
+    def record_saved_entries(self) -> None:
+        """Begin to move the entries about the node's last reset from its disk to the history. Never waits."""
+        Task("saved entries", partial(move_saved_entries, self._home, self._open_store), self._report).start()
 
     def finish(self) -> None:
         """Write the pending entries, unless that takes too long."""
@@ -107,7 +125,27 @@ class HistoryWriter:
         if store:
             store.close()
 
-    def _report(self, problem: Exception) -> None:
+    def _report(self, problem: BaseException) -> None:
         if (text := repr(problem)) != self._last_problem:
             self._last_problem = text
             self._warn(f"cannot record the history: {text}; the daemon continues")
+
+
+def move_saved_entries(home: Path, open_store: Callable[[], Store]) -> None:
+    """Append each saved entry to the history, and then remove its file. Waits for the store. Raises OSError."""
+    for event in SAVED_EVENTS:
+        with suppress(FileNotFoundError, msgspec.DecodeError):
+            while not _try_to_move(get_entry_path(home, event), open_store):
+                time.sleep(RETRY_S)
+
+
+def _try_to_move(path: Path, open_store: Callable[[], Store]) -> bool:
+    """Return False if the store does not take the entry now."""
+    entry = msgspec.json.decode(path.read_bytes(), type=Entry)
+    try:
+        with closing(open_store()) as store:
+            append(store, FAILOVERS, [entry])
+    except StoreError:
+        return False
+    path.unlink()
+    return True

@@ -47,6 +47,7 @@ class CrmHost(DaemonHost[Crm]):
 
     def __init__(self, crm: Crm, directory: Path, init_pid: int) -> None:
         super().__init__(crm, directory, init_pid, DaemonObserver(crm.node, boot_id()))
+        self.history.record_saved_entries()
         self.fencing = FencingWorkers(self.wake)
         self.peers = LeaseServer(
             crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s

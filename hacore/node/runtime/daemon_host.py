@@ -141,7 +141,7 @@ class DaemonHost(ABC, Generic[D]):
         self.log = Log(daemon.name, self.background)
         self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
-        self.history = HistoryWriter(observer, self.connect_as_operator, self.warn)
+        self.history = HistoryWriter(observer, self.home, self.connect_as_operator, self.warn)
         self.handlers: Handlers = {
             Clock: lambda _: now_s(),
             WallClock: lambda _: time_of_day_s(),

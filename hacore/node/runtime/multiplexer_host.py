@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.errors import HacoreError
@@ -32,7 +32,7 @@ from hacore.core.protocol.requests import (
     ShortenTimeout,
     run_requests,
 )
-from hacore.linux.clock import now_s
+from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SurvivingRecord
@@ -42,6 +42,7 @@ from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import read_timing
 from hacore.node.config.machine import load_watchdog, state_path
 from hacore.node.history.event_types import ERROR, INFO, WARNING
+from hacore.node.history.reset_record import make_reset_entry, save_entry
 from hacore.node.reports.log import Log
 from hacore.node.runtime.supervisor import wait_until_needed
 from hacore.node.trace.format import is_routine
@@ -192,8 +193,16 @@ def _serve_clients(
     }
     while not mux.is_finished and not (stop_signals and not mux.deadlines):
         run_requests(mux.run_round(), handlers, trace.write_request)
-    while mux.is_finished:
-        signal.pause()
+    if mux.is_finished:
+        _await_reset(home, node, has_lrm_ended=bool(mux.vanished_clients))
     server.close()
     trace.close()
     background.finish()
+
+
+def _await_reset(home: Path, node: str, *, has_lrm_ended: bool) -> NoReturn:
+    """Save the reason for the reset, and wait. The watchdog is never fed again, so a disk that hangs delays nothing."""
+    with suppress(OSError):
+        save_entry(home, make_reset_entry(node, boot_id(), time_of_day_s(), has_lrm_ended=has_lrm_ended))
+    while True:
+        signal.pause()

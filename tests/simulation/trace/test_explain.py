@@ -145,6 +145,65 @@ def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     assert any("vm:2 from fence to recovery to started" in text for text in texts), texts
 
 
+RESET = "The watchdog of n2 reset the machine, because its LRM"
+RESET_CASES: dict[str, tuple[Action, str]] = {
+    "hanging LRM": (pause("lrm"), f". {RESET} did not extend its deadline."),
+    "killed LRM": (kill_lrm_for_long, f". {RESET} had ended, and no new one took over in time."),
+    "failed kill": (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
+    "shared storage": (combine(lambda sim: sim.cut("n2"), share_storage), "vm:2 may have pending writes"),
+    "command": (give_command("fence n2"), "give up vm:2 (the master had marked n2 for fencing)"),
+}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("case", RESET_CASES)
+def test_reset_is_explained(case: str, tmp_path: Path) -> None:
+    action, text = RESET_CASES[case]
+    simulate(tmp_path, action, 12.0)
+    answer = ask(tmp_path, "fenced n2")
+    assert text in answer.short
+    assert RESET in answer.short
+    assert "again since" not in answer.short
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("off_s", "ending"),
+    [(15.0, "a new boot id, and no record of a reset."), (0.1, "for an unknown reason; see `hacore history n2`.")],
+)
+def test_earlier_reset_does_not_explain_a_power_loss(off_s: float, ending: str, tmp_path: Path) -> None:
+    """After the short power loss, the node is back before a master marks it."""
+
+    def reset_and_lose_power(sim: Simulator) -> None:
+        pause("lrm")(sim)
+        sim.run(20.0)
+        give_command("relocate vm:2 n2")(sim)
+        sim.run(5.0)
+        sim.power_off("n2", "power")
+        sim.run(off_s)
+        sim.boot("n2")
+
+    simulate(tmp_path, reset_and_lose_power, 5.0)
+    answer = ask(tmp_path, "fenced n2").short
+    assert answer.endswith(ending)
+    assert (RESET in answer) == (off_s < 1)
+
+
+@pytest.mark.thorough
+def test_reset_after_an_earlier_fencing_is_the_answer(tmp_path: Path) -> None:
+    def lose_power_and_reset(sim: Simulator) -> None:
+        sim.power_off("n2", "power")
+        sim.run(15.0)
+        sim.boot("n2")
+        sim.run(3.0)
+        give_command("relocate vm:2 n2")(sim)
+        sim.run(5.0)
+        pause("lrm")(sim)
+
+    simulate(tmp_path, lose_power_and_reset, 12.0)
+    assert ask(tmp_path, "fenced n2").short.startswith(f"n2 was reset. {RESET}")
+
+
 # ------------------------------------------------------------------------------------------------------- outages
 
 STORE_DOWN = lose_store("n1", "n2", "n3")

@@ -32,8 +32,8 @@ def test_full_history_fits_next_to_large_documents(store: Store) -> None:
     assert list(read_snapshot(store, "").documents) == ["resources"]
 
 
-def test_simultaneous_writers_lose_nothing(location: StoreLocation, store: Store) -> None:
-    writers = [HistoryWriter(DaemonObserver(node), location.open, pytest.fail) for node in "abc"]
+def test_simultaneous_writers_lose_nothing(location: StoreLocation, store: Store, tmp_path: Path) -> None:
+    writers = [HistoryWriter(DaemonObserver(node), tmp_path, location.open, pytest.fail) for node in "abc"]
     for number, writer in enumerate(writers):
         writer.observe(EmitEvent("service_exited", {"sid": f"proc:{number}"}), None)
     assert becomes_true(lambda: list_services(store) == ["proc:0", "proc:1", "proc:2"])
@@ -43,11 +43,11 @@ def test_simultaneous_writers_lose_nothing(location: StoreLocation, store: Store
 
 @pytest.mark.parametrize("location", ["sqlite"], indirect=True)
 def test_crash_loop_is_written_rarely_and_delays_no_other_document(
-    location: StoreLocation, store: Store, monkeypatch: pytest.MonkeyPatch
+    location: StoreLocation, store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history_writer, "BURST_WRITES", 1)
     monkeypatch.setattr(history_writer, "FLUSH_TIMEOUT_S", MAX_WAIT_S)
-    writer = HistoryWriter(DaemonObserver("a"), location.open, pytest.fail)
+    writer = HistoryWriter(DaemonObserver("a"), tmp_path, location.open, pytest.fail)
     for number in range(5):
         writer.observe(EmitEvent("service_exited", {"sid": f"proc:{number}"}), None)
         assert number > 1 or becomes_true(lambda number=number: len(list_services(store)) > number)  # type: ignore[misc]
@@ -74,7 +74,7 @@ def test_entries_of_an_outage_are_written_after_it(tmp_path: Path, monkeypatch: 
     with one_member(tmp_path) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
         wait_for_answer(store)
         member.pause()
-        writer = HistoryWriter(DaemonObserver("a"), lambda: EtcdStore((member.url,), 0.5), pytest.fail)
+        writer = HistoryWriter(DaemonObserver("a"), tmp_path, lambda: EtcdStore((member.url,), 0.5), pytest.fail)
         writer.observe(EmitEvent("service_exited", {"sid": "proc:a"}), None)
         assert is_retried.wait(MAX_WAIT_S)
         member.resume()

@@ -26,8 +26,9 @@ from hacore.linux.own_process import SurvivingRecord, own_command
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import TIMING_VARIABLE
+from hacore.node.history.reset_record import RESET_EVENT, get_entry_path
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
-from tests.support.needs import needs_fuse
+from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
@@ -240,6 +241,25 @@ def test_reset_after_an_expired_deadline_resets_the_machine(start: Start) -> Non
     after_s = node.wait_for_expiry_s(node.open(1.5))
     assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < 2 * HARDWARE_S + SLACK_S
     assert node.trace()[-1]["about"] == {"from": "armed", "to": "expired"}
+    assert "did not extend its deadline" in get_entry_path(node.home, RESET_EVENT).read_text()
+
+
+@needs_fuse
+@needs("strace")
+@needs_root
+@pytest.mark.timed
+def test_machine_is_reset_although_the_reason_cannot_be_saved(start: Start) -> None:
+    node = start()
+    hang = ["strace", "-f", "-o", os.devnull, "--trace=fsync", "--inject=fsync:delay_enter=600s"]
+    with subprocess.Popen([*hang, "-p", str(node.process.pid)], stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            assert tracer.stderr
+            assert "attached" in tracer.stderr.readline()
+            node.open(1.5)
+            wait_until(node.machine.expired_s)
+            assert [path.name for path in node.home.glob(f"{RESET_EVENT}*")] == [f"{RESET_EVENT}.json.new"]
+        finally:
+            tracer.kill()
 
 
 @needs_fuse

@@ -59,7 +59,9 @@ def test_invalid_documents_harm_no_question(populated_cluster: FakeCluster, key:
         assert result.exit_code == 0 or result.stderr.startswith("hacore: the ")
 
 
-@pytest.mark.parametrize("event", ["service_state", "node_state", "services_killed", "master_changed", "newer"])
+@pytest.mark.parametrize(
+    "event", ["service_state", "node_state", "services_killed", "master_changed", "node_reset", "newer"]
+)
 def test_incomplete_entries_harm_no_command(populated_cluster: FakeCluster, event: str) -> None:
     entry = {"at_s": 1, "host": "", "event": event, "node": "node1", "services": ["proc:web"], "rows": [["a", []]]}
     entries = [entry | {"about": about} for about in ({}, {"moved_to": "node2"}, {"to": "fence"}, {"from": "fence"})]

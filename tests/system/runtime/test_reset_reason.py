@@ -1,0 +1,44 @@
+"""A node that was reset brings the reason to the history, with real processes."""
+
+import os
+import signal
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from hacore.node.history.history_store import read_history
+from hacore.node.history.reset_record import RESET_EVENT, SAVED_EVENTS, get_entry_path
+from tests.support.clusters.process_cluster import ProcessCluster
+from tests.system.runtime.test_outages import OUTAGE_TIMING, block_writes
+
+
+def ask_fenced(cluster: ProcessCluster, node: str) -> str:
+    return " ".join(cluster.run_hacore("why", "fenced", node).stdout.partition("When:")[0].split())
+
+
+@pytest.mark.timed
+@pytest.mark.timeout(300)
+def test_reason_outlasts_the_reset_and_is_not_given_for_a_power_loss(tmp_path: Path) -> None:
+    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
+        cluster.settle()
+        cluster.run_ok("add", "proc:plain", "--node", "node2", "--command", "sleep 1000", "--if-isolated", "reset")
+        with block_writes(cluster):  # so the LRM's entry cannot reach the store before the reset
+            os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGSTOP)
+            cluster.wait_for(
+                "the reset", lambda: "node2" in {event["node"] for event in cluster.hardware_events("watchdog_reset")}
+            )
+        reset = "watchdog of node2 reset the machine"
+        cluster.wait_for("the reason", lambda: reset in ask_fenced(cluster, "node2"))
+        assert "proc:plain is not declared safe to kill" in ask_fenced(cluster, "node2")
+        paths = [get_entry_path(cluster.home("node2"), event) for event in SAVED_EVENTS]
+        cluster.wait_for("the files to be removed", lambda: not any(map(Path.exists, paths)))
+
+        cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "sleep 1000", "--wait", "80")
+        cluster.set_power("node2", "off")
+        cluster.wait_for("the failover", lambda: cluster.status().services["proc:later"].node != "node2")
+        cluster.set_power("node2", "on")
+        cluster.wait_for("the return", lambda: cluster.status().nodes["node2"] == "online")
+        assert ask_fenced(cluster, "node2") == "node2 was fenced, after it stopped responding."
+        assert len(read_history(cluster.store).find("node2", RESET_EVENT)) == 1
+        assert reset in cluster.run_hacore("history", "node2", "--limit", "1000").stdout
