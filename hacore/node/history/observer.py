@@ -41,7 +41,7 @@ FiredRows = Sequence[tuple[Row, frozenset[str]]]
 
 
 class SubjectChange(NamedTuple):
-    """What one transaction of a master has changed in a service, a node or the disarm request."""
+    """What one transaction of a master has changed in a service or a node."""
 
     table: str
     subject: str
@@ -51,12 +51,13 @@ class SubjectChange(NamedTuple):
     """A service's record, or {"state": ...} of a node."""
 
 
-def list_changes(decisions: Iterable[RowDecision], before: JSON, after: JSON) -> Iterator[SubjectChange]:
+def _list_changes(decisions: Iterable[RowDecision], before: JSON, after: JSON) -> Iterator[SubjectChange]:
     """Yield the changes between two valid values of the manager status, with the rows that led to them."""
     rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
     for decision in decisions:
         table = decision.row.partition(".")[0]
-        if row := TABLES[table].by_id.get(decision.row):
+        if table in {"service", "node"}:
+            row = TABLES[table].by_id[decision.row]
             rows.setdefault((table, decision.subject), []).append((row, frozenset(decision.facts)))
     for (table, subject), fired in rows.items():
         old, new = (_get_state(status or {}, table, subject) for status in (before, after))
@@ -67,9 +68,7 @@ def _get_state(status: Mapping[str, Any], table: str, subject: str) -> Mapping[s
     if table == "service":
         record: Mapping[str, Any] = status.get("services", {}).get(subject, {})
         return record
-    if table == "node":
-        return {"state": status.get("nodes", {}).get(subject, "unknown")}
-    return status.get("disarm") or {"state": "armed"}
+    return {"state": status.get("nodes", {}).get(subject, "unknown")}
 
 
 class MasterTransaction(NamedTuple):
@@ -89,7 +88,7 @@ class MasterTransaction(NamedTuple):
         before, after = snapshot[STATUS].value or {}, valid_value(STATUS, self.status)
         if (previous := before.get("master", "")) != base.host:
             yield replace(base, event="master_changed", node=base.host, about={"previous": shorten(previous)})
-        changes = list(filter(_is_visible, list_changes(self.rows, before, after)))
+        changes = list(filter(_is_visible, _list_changes(self.rows, before, after)))
         services = [change for change in changes if change.table == "service"]
         for change in services:
             if cause := _explain_fencing(change, snapshot):
@@ -199,7 +198,7 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
         return f"its start failed on {source}" + (f": {reason}" if reason else "")
     if "IN_MAINTENANCE" in facts:
         return f"{source} was in maintenance"
-    return "; ".join(list_placement_reasons(sid, change.before, target, snapshot))
+    return "; ".join(_list_placement_reasons(sid, change.before, target, snapshot))
 
 
 def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
@@ -210,7 +209,7 @@ def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
     return "an operator requested it" if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
 
 
-def list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
+def _list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
     """Return why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
     rules = compile_rules(rules_of(snapshot), members_of(snapshot))
     if failed := read_checks(snapshot, rules).find_failed(sid, record["node"]):

@@ -51,8 +51,7 @@ UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "d
 @cache
 def own_tables_digest() -> str:
     """Return the digest of the tables that this program runs."""
-    # The takeover table is in no trace, so traces of versions without that table can still be checked.
-    return digest(table for table in TABLES.values() if table.name != "takeover")
+    return digest(TABLES.values())
 
 
 def process_start(boot: str, timing: Timing, instance: str = "") -> dict[str, Any]:

@@ -30,11 +30,11 @@ SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
 Action = Callable[[Simulator], None]
 
 
-def simulate(directory: Path, action: Action, seconds: float = 25.0) -> Simulator:
+def simulate(directory: Path, action: Action, seconds: float = 25.0, if_isolated: str = "reset") -> Simulator:
     """Record the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
     sim = Simulator(1)
     with record_history(sim, directory):
-        sim.start_cluster(SERVICES, if_isolated="kill")
+        sim.start_cluster(SERVICES, if_isolated=if_isolated)
         sim.run(8.0)
         action(sim)
         sim.run(seconds)
@@ -125,7 +125,7 @@ def kill_lrm_for_long(sim: Simulator) -> None:
 # ------------------------------------------------------------------------------------------------------- fencing
 
 FENCING_CASES: dict[str, tuple[Action, str]] = {
-    "cut off": (lambda sim: sim.cut("n2"), "after it stopped responding. The LRM of n2 killed vm:2"),
+    "cut off": (lambda sim: sim.cut("n2"), "after it stopped responding. The LRM of n2 had to give up vm:2"),
     "power": (lambda sim: sim.power_off("n2", "power"), "after it stopped responding."),
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "after it was shut down."),
     "command": (give_command("fence n2"), "because an operator requested it."),
@@ -159,7 +159,7 @@ RESET_CASES: dict[str, tuple[Action, str]] = {
 @pytest.mark.parametrize("case", RESET_CASES)
 def test_reset_is_explained(case: str, tmp_path: Path) -> None:
     action, text = RESET_CASES[case]
-    simulate(tmp_path, action, 12.0)
+    simulate(tmp_path, action, 12.0, if_isolated="kill")  # these resets happen all the same
     answer = ask(tmp_path, "fenced n2")
     assert text in answer.short
     assert RESET in answer.short
@@ -224,7 +224,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
 @pytest.mark.parametrize("case", OUTAGE_CASES)
 def test_outage_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, result, text = OUTAGE_CASES[case]
-    simulate(tmp_path, action, seconds)
+    simulate(tmp_path, action, seconds, if_isolated="kill")
     answer = ask(tmp_path, "outage n2")
     assert answer.short.startswith(result)
     assert text in answer.short
@@ -415,7 +415,7 @@ def test_command_and_exit_codes(tmp_path: Path) -> None:
     explained = run_why("fenced", "n2")
     assert explained.exit_code == 0, explained.output
     assert explained.output.startswith("n2 was fenced, after it stopped responding.")
-    assert run_why("outage", "n2").output.startswith(KILLED)
+    assert run_why("outage", "n2").output.startswith("n2 needed a reset")
     assert json.loads(run_why("fenced", "n2", "--json").output).keys() == {"short", "at", "date", "then", "missing"}
     refused = run_why("moved", "vm:1")
     assert (refused.exit_code, refused.output.count("\n")) == (1, 1)

@@ -33,7 +33,7 @@ SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 def simulate(directory: Path, action: Action, seconds: float) -> Simulator:
     sim = Simulator(1)
     with record_history(sim, directory):
-        sim.start_cluster(SERVICES, if_isolated="kill")
+        sim.start_cluster(SERVICES)
         sim.run(4.0)
         action(sim)
         sim.run(seconds)
@@ -147,7 +147,7 @@ def lose_answers(sim: Simulator) -> None:
         (give_command("fence n2"), 2, "fenced n2", "n2 is being fenced, because an operator requested it."),
         (configure_stuck, 4, "fenced n2", "fenced, because vm:2 could not be stopped there"),
         (lose_store(*NODES, seconds=5), 8, "outage n2", "n2 kept its services, and renewed its lock again after 5."),
-        (lambda sim: sim.cut("n2"), 5, "outage n2", "needed no reset: the LRM of n2 killed vm:2 (it"),
+        (lambda sim: sim.cut("n2"), 5, "outage n2", "needed a reset: the LRM of n2 had to give up vm:2 (it"),
     ],
 )
 def test_causes_are_named(tmp_path: Path, action: Action, seconds: float, question: str, expected: str) -> None:

@@ -22,7 +22,7 @@ def ask_fenced(cluster: ProcessCluster, node: str) -> str:
 def test_reason_outlasts_the_reset_and_is_not_given_for_a_power_loss(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING)) as cluster:
         cluster.settle()
-        cluster.run_ok("add", "proc:plain", "--node", "node2", "--command", "sleep 1000", "--if-isolated", "reset")
+        cluster.run_ok("add", "proc:plain", "--node", "node2", "--command", "sleep 1000")
         with block_writes(cluster):  # so the LRM's entry cannot reach the store before the reset
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGSTOP)
             cluster.wait_for(

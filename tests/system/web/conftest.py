@@ -14,7 +14,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The store of a simulated cluster. First n2 loses its power; after its return, its network."""
     directory, sim = tmp_path_factory.mktemp("recorded"), Simulator(1)
     with record_history(sim, directory):
-        sim.start_cluster({"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}, if_isolated="kill")
+        sim.start_cluster({"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"})
         sim.run(8.0)
         sim.power_off("n2", "power")
         sim.run(16.0)
