@@ -28,9 +28,17 @@ from hacore.admin.explain.wording import (
 from hacore.core.documents.schema import members_of, resources_of, status_of
 from hacore.core.errors import NotFoundError
 from hacore.core.protocol.requests import Snapshot
-from hacore.node.history.cluster_history import FAILOVERS, FENCING_STATES, MOVES, NODES, SERVICES, ClusterHistory, Entry
+from hacore.node.history.cluster_history import (
+    FAILOVERS,
+    FENCING_STATES,
+    MOVES,
+    NODES,
+    RESET_EVENT,
+    SERVICES,
+    ClusterHistory,
+    Entry,
+)
 from hacore.node.history.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS
-from hacore.node.history.reset_record import RESET_EVENT
 
 INCIDENT_S = 60.0
 """Entries that are further apart belong to different incidents."""

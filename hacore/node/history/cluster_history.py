@@ -42,6 +42,8 @@ DOCUMENT_BY_EVENT = {
     for event in events.split()
 }
 """The events that are recorded. Changes of states that belong to a failover or a move go to those documents."""
+RESET_EVENT = "node_reset"
+"""Recorded after the boot: see :mod:`hacore.node.history.reset_record`."""
 FENCING_STATES = frozenset({"fence", "recovery"})
 MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", *FENCING_STATES})
 """States in which a service is about to get another node."""

@@ -11,9 +11,8 @@ from pathlib import Path
 import msgspec
 
 from hacore.linux.file_access import replace_private, sync_directory
-from hacore.node.history.cluster_history import Entry
+from hacore.node.history.cluster_history import RESET_EVENT, Entry
 
-RESET_EVENT = "node_reset"
 SAVED_EVENTS = ("kill_failed", "reset_needed", RESET_EVENT)
 
 

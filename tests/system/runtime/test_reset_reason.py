@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.history_store import read_history
-from hacore.node.history.reset_record import RESET_EVENT, SAVED_EVENTS, get_entry_path
+from hacore.node.history.reset_record import SAVED_EVENTS, get_entry_path
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.system.runtime.test_outages import OUTAGE_TIMING, block_writes
 

@@ -26,7 +26,8 @@ from hacore.linux.own_process import SurvivingRecord, own_command
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import TIMING_VARIABLE
-from hacore.node.history.reset_record import RESET_EVENT, get_entry_path
+from hacore.node.history.cluster_history import RESET_EVENT
+from hacore.node.history.reset_record import get_entry_path
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root

@@ -10,9 +10,10 @@ import pytest
 
 from hacore.core.errors import StoreError
 from hacore.core.protocol.requests import EmitEvent
+from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.history_store import read_history
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.history.reset_record import RESET_EVENT, get_entry_path, make_reset_entry, save_entry
+from hacore.node.history.reset_record import get_entry_path, make_reset_entry, save_entry
 from hacore.node.reports import history_writer
 from hacore.node.reports.history_writer import HistoryWriter, move_saved_entries
 from hacore.node.stores import Store
