@@ -20,7 +20,7 @@ from typing import TypeVar
 
 import msgspec
 
-from hacore.shared_data import find_shared
+from model_check.shared_data import find_shared
 
 A = TypeVar("A")
 

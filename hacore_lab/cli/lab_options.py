@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from hacore.shared_data import find_shared
+from model_check.shared_data import find_shared
 
 _SHIPPED_TABLES = (Path("docs/examples"), Path("spec/releases"))
 

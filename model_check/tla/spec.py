@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from hacore.shared_data import find_shared
+from model_check.shared_data import find_shared
 from model_check.tla.tlc import TlcResult, run_tlc
 
 SPEC_DIR = find_shared("spec")

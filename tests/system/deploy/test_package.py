@@ -26,7 +26,7 @@ def test_unpacked_package_runs(package: Path, tmp_path: Path) -> None:
     python = tmp_path / "usr/lib/hacore/bin/python"
     assert run(python, "-P", "usr/bin/hacore", "--version") == f"hacore {__version__}\n"
     imports = "import apprise, hacore.admin.api.metrics, hacore.admin.api.setup.join, "
-    imports += "hacore.admin.web.status_page, hacore.shared_data as data"
+    imports += "hacore.admin.web.status_page, model_check.shared_data as data"
     spec = Path(run(python, "-Pc", f"{imports}; print(data.find_shared('spec').resolve())").strip())
     assert spec == tmp_path / "usr/lib/hacore/share/hacore/spec"
     for tag in ("311", "312", "313"):
