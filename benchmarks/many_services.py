@@ -11,16 +11,16 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from benchmarks.pacemaker.clusters import HacoreCluster
 from hacore.core.protocol.durations import PRESETS
 from tests.support.clusters.many_services import start_and_isolate
+from tests.support.clusters.namespace_cluster import NamespaceCluster
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--services", type=int, default=1000, help="on all nodes together")
     count = parser.parse_args().services
-    with tempfile.TemporaryDirectory() as path, closing(HacoreCluster(Path(path), PRESETS["default"])) as cluster:
+    with tempfile.TemporaryDirectory() as path, closing(NamespaceCluster(Path(path), PRESETS["default"])) as cluster:
         cluster.start()
         times = start_and_isolate(cluster, count)
         print(f"start of {count} services: {times.start_s:.1f} s")

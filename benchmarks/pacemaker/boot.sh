@@ -1,6 +1,5 @@
 # Boots a node of Pacemaker, as the first process of its namespaces. clusters.py sets the variables.
 set -eu
-hostname "$node"
 cd "$cluster/nodes/$node"
 mkdir -p changes work root
 mount -t overlay -o "lowerdir=$root,upperdir=changes,workdir=work" none root

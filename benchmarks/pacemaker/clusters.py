@@ -7,16 +7,13 @@ import re
 import shlex
 import subprocess
 import urllib.request
-import uuid
 from collections.abc import Mapping
-from functools import cached_property
 from itertools import cycle
 from pathlib import Path
 from typing import TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
-from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
@@ -57,29 +54,8 @@ def _describe_resource(sid: str, command: str) -> str:
     </primitive>"""
 
 
-class MachinesWithCgroups(NamespaceMachines):
-    """Machines that each have a control group, below which they can create others."""
-
-    @cached_property
-    def _cgroup(self) -> str:
-        return f"hacore-test-{uuid.uuid4().hex}"
-
-    def _boot_prefix(self, node: str) -> list[str]:
-        return ["unshare", "--cgroup", "sh", str(FILES / "enter_cgroup.sh"), f"{self._cgroup}/{node}"]
-
-    def close(self) -> None:
-        try:
-            super().close()
-        finally:
-            if parent := find_cgroup("self"):
-                ControlGroup(parent / self._cgroup).remove()
-
-
-class HacoreCluster(MachinesWithCgroups, NamespaceCluster):
+class HacoreCluster(NamespaceCluster):
     """A build of hacore on etcd."""
-
-    def _clock_prefix(self, node: str) -> list[str]:
-        return []  # clocks that can be set take processor time
 
     def check_traces(self) -> None:
         if self.build == ROOT:  # a known defect of an old build must not void its figures
@@ -115,7 +91,7 @@ class HacoreCluster(MachinesWithCgroups, NamespaceCluster):
         """Run a command in the network of the first node, as with Pacemaker."""
         node = self.nodes[0]
         enter = ["nsenter", "--net", f"--target={self.host_status()[node]['pid']}"]
-        command = [*enter, *self._python, "-m", "hacore", "-C", str(self.config_dir(node)), *words]
+        command = [*enter, *self.hacore_command(node, *words)]
         subprocess.run(command, capture_output=True, timeout=MAX_WAIT_S, check=True)
 
     def find_leader(self) -> str:
@@ -133,7 +109,7 @@ class HacoreCluster(MachinesWithCgroups, NamespaceCluster):
         return round(total)
 
 
-class PacemakerCluster(MachinesWithCgroups):
+class PacemakerCluster(NamespaceMachines):
     """Pacemaker, corosync and diskless sbd. Each node has an overlay of PACEMAKER_ROOT as its disk."""
 
     def start(self) -> None:
@@ -159,7 +135,7 @@ class PacemakerCluster(MachinesWithCgroups):
         values = {"node": node, "root": PACEMAKER_ROOT, "cluster": self.directory, "files": FILES}
         values |= {"detector": overlap_detector.__file__, "locks": self.detector_dir, "watchdog_s": WATCHDOG_S}
         variables = (f"{name}={value}" for name, value in values.items())
-        return [*self._boot_prefix(node), "unshare", "--ipc", "--uts", "env", *variables, "sh", str(FILES / "boot.sh")]
+        return ["env", *variables, "sh", str(FILES / "boot.sh")]
 
     def add_service(self, sid: str, node: str, prelude: str = "") -> None:
         """Add a service that prefers ``node``, and runs the shell commands ``prelude`` when it starts."""

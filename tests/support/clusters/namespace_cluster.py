@@ -1,6 +1,6 @@
-"""Whole nodes for tests: each has a network and a PID namespace, an etcd member, the daemons, a watchdog, a service.
+"""Whole nodes for tests: each has namespaces, an etcd member, the daemons, a watchdog and a service.
 
-A node's watchdog and power supply are those of a local cluster's site, which runs outside all of them: when a watchdog
+A node's watchdog and power supply are those of a local cluster, which runs outside all of them: when a watchdog
 expires, every process of its node is killed, etcd included, and nothing else; then the node boots again.
 """
 
@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 import time
+import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -21,6 +22,7 @@ from typing import Any
 
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.linux.clock import now_s
+from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.procfs import descendants, read_file, read_process
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME
@@ -31,6 +33,8 @@ from tests.support.etcd.cluster import call_member
 from tests.support.etcd.network import Network
 from tests.support.etcd.releases import ETCD
 
+UNSHARE = ("unshare", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc")
+BOOT_SCRIPT = str(Path(__file__).with_name("boot_namespaces.sh"))
 PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
@@ -48,24 +52,36 @@ def _is_retransmitting(pid: int, port: int) -> bool:
 
 
 class NamespaceMachines(Machines, ABC):
-    """Machines with a network and a PID namespace each, and their faults. Each is the home of one service."""
+    """Machines that share this computer's files, and their faults. Each is the home of one service.
+
+    Each has its own name, network, processes, mounts and control group.
+    """
 
     def __init__(self, path: Path, boot_s: float, node_count: int = 3) -> None:
         Machines.__init__(self, path, boot_s, node_count)  # not ProcessCluster's, which creates a store in SQLite
         self.services = {f"proc:service{number}": node for number, node in enumerate(self.nodes, 1)}
-        self.net = Network(node_count)
+        self.net, self._cgroup = Network(node_count), f"hacore-test-{uuid.uuid4().hex}"
 
     def close(self) -> None:
         try:
             super().close()
         finally:
             self.net.close()
+            if parent := find_cgroup("self"):
+                ControlGroup(parent / self._cgroup).remove()
 
     def bring_up(self) -> None:
         plan = self.directory / "plan.json"
-        space = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private"]
         commands = {
-            node: [*self.net.command_prefix(number), *space, *self._boot_command(node)]
+            node: [
+                *self.net.command_prefix(number),
+                *UNSHARE,
+                "sh",
+                BOOT_SCRIPT,
+                node,
+                self._cgroup,
+                *self._boot_command(node),
+            ]
             for number, node in enumerate(self.nodes)
         }
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": self.boot_s, "commands": commands}))
@@ -77,6 +93,16 @@ class NamespaceMachines(Machines, ABC):
     @abstractmethod
     def _boot_command(self, node: str) -> list[str]:
         """Return the command of the node's first process."""
+
+    def find_init(self, node: str) -> str:
+        """Return the pid of the node's first process; "" if the node is off."""
+        pid = self.host_status()[node]["pid"]
+        children = read_file(f"/proc/{pid}/task/{pid}/children") if pid else None
+        return (children or b"").decode().strip()
+
+    def enter(self, node: str) -> list[str]:
+        """Return the prefix of a command that runs on the node."""
+        return ["nsenter", "--all", "--target", self.find_init(node)]
 
     def unplug(self, node: str, *, all_cables: bool = True) -> None:
         """Unplug the node's network cables, or only that of etcd's network, until :meth:`heal`."""
@@ -155,6 +181,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     """Nodes in ``path``, of which the first three have an etcd member. They use etcd's timing, changed by ``timing``.
 
     With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
+    With ``has_fake_clocks``, a test can call :meth:`set_clocks`; that needs a C compiler.
 
     They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
     """
@@ -170,6 +197,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         fsync_delay_s: float = 0.0,
         node_count: int = 3,
         has_second_network: bool = True,
+        has_fake_clocks: bool = False,
         **service_settings: Any,
     ) -> None:
         self.service_settings = service_settings
@@ -182,36 +210,33 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.members)))
         self.store = EtcdStore(self.urls, 5.0)
         self.settings = dict(timing)
-        self.clocks = NodeClocks(path, self.nodes)
+        self._clocks = NodeClocks(path, self.nodes) if has_fake_clocks else None
 
     # ---------------------------------------------------------------------------------------- start and stop
 
     def start(self) -> None:
         """Power on all nodes, create a cluster, and wait until every service runs."""
+        self.create_cluster()
+        self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
+        self.settle()
+
+    def create_cluster(self) -> None:
+        """Power on all nodes, and create a cluster without services."""
         for node in self.nodes:
             self._configure(node)
         self.bring_up()
         self.wait_for("etcd to answer", self._try_create)
         (self.directory / "created").touch()
-        self.configure({sid: self.make_service(sid, node) for sid, node in self.services.items()})
-        self.settle()
 
     def _boot_command(self, node: str) -> list[str]:
-        run = [*self._clock_prefix(node), *self._python, "-m", "hacore"]
-        boot = f"until {shlex.join([*run, '-C', str(self.config_dir(node)), 'node', node])}; do sleep 1; done"
+        clocks = self._clocks.command_prefix(node) if self._clocks else []
+        run = [*clocks, *self.hacore_command(node, "node", node)]
+        boot = f"until {shlex.join(run)}; do sleep 1; done"
         # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
         boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
         if node in self.members:
             boot = f"while :; do {shlex.join(self._etcd_command(self.nodes.index(node), node))}; sleep 1; done & {boot}"
-        return [*self._boot_prefix(node), "sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
-
-    def _clock_prefix(self, node: str) -> list[str]:
-        """Return the prefix of the daemons' command that lets a test set their clocks."""
-        return self.clocks.command_prefix(node)
-
-    def _boot_prefix(self, node: str) -> list[str]:
-        """Return the prefix of the boot command, which can prepare the machine."""
-        return []
+        return ["sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
 
     def _etcd_command(self, number: int, node: str) -> list[str]:
         address = self.net.address(number)
@@ -259,14 +284,22 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         """Return the configuration directory of a node."""
         return self.directory / "etc" / node
 
-    def run_hacore(self, *args: str) -> subprocess.CompletedProcess[str]:
-        command = [*self._python, "-m", "hacore", "-C", str(self.config_dir("node1")), *args]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+    def hacore_command(self, node: str, *words: str) -> list[str]:
+        """Return a command of the cluster's build, with the configuration of this node."""
+        return [*self._python, "-m", "hacore", "-C", str(self.config_dir(node)), *words]
+
+    def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(self.hacore_command("node1", *words), capture_output=True, text=True, check=False)
 
     def timing(self) -> Timing:
         return timing_of(read_settings(self.config_dir("node1")))
 
     # ---------------------------------------------------------------------------------------------------- faults
+
+    def set_clocks(self, node: str, wall_s: int = 0, boottime_s: int = 0) -> None:
+        """Set the offset of the wall clock, or of CLOCK_BOOTTIME, for the node's daemons."""
+        assert self._clocks, "this fault needs has_fake_clocks"
+        self._clocks.set(node, wall_s, boottime_s)
 
     def kill_node(self, node: str) -> None:
         """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""

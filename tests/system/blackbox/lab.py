@@ -20,7 +20,6 @@ import pytest
 import tomli_w
 
 from tests.support.clusters.namespace_cluster import CLIENT_PORT, PEER_PORT
-from tests.support.clusters.process_cluster import hacore_command
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Run, Service, World
 from tests.system.blackbox.machines import LabMachines
@@ -61,7 +60,10 @@ class Lab:
 
     def start(self, *services: Service, **timing: float) -> None:
         """Create a cluster with these services, and wait until `hacore status` shows them as they run."""
-        self.machines.create_cluster(TIMING | timing)
+        self.machines.settings = TIMING | timing
+        self.machines.create_cluster()
+        for node in self.nodes:
+            self.machines.wait_for_boot(node)
         self.wait_until("all nodes are online", lambda: not self._check_status([], self._read_status()))
         self.world.services = {service.sid: service for service in services}
         definitions = {service.sid: self._define(service) for service in services}
@@ -101,7 +103,7 @@ class Lab:
     def spawn(self, command: str, node: str = "") -> subprocess.Popen[str]:
         """Start a command of hacore, by default on the first node that has not failed."""
         node = node or next((name for name in self.nodes if not self.world.nodes[name].has_failed), self.nodes[0])
-        return self.machines.spawn(node, *hacore_command(self.machines.config_dir(node), *command.split()))
+        return self.machines.spawn(node, *self.machines.hacore_command(node, *command.split()))
 
     def run(self, command: str, node: str = "", code: int | None = 0) -> str:
         """Return the output of a command of hacore; see :func:`finish`."""

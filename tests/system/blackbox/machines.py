@@ -1,18 +1,15 @@
-"""The machines of the black-box test. Each has its own host name, boot id, control group and state directory."""
+"""The machines of the black-box test. Each has its own boot id and state directory, and restarts what exits."""
 
 from __future__ import annotations
 
 import shlex
 import subprocess
-import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.procfs import read_file
 from tests.support.clusters.namespace_cluster import NamespaceCluster
-from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs
 from tests.system.blackbox.programs import SCRIPTS, install_programs
 
@@ -24,29 +21,17 @@ class LabMachines(NamespaceCluster):
 
     def __init__(self, path: Path, node_count: int) -> None:
         super().__init__(path, boot_s=1.0, node_count=node_count, has_second_network=False)
-        self._path, self._cgroup, self._mounts = path, f"hacore-test-{uuid.uuid4().hex}", ExitStack()
+        self._path, self._mounts = path, ExitStack()
         self._environment = ["env", f"LAB={path}", f"OCF_ROOT={path / 'ocf'}"]
         install_programs(path)
         self._mount(self.directory / "etc", "-t", "tmpfs", "etcd")  # so that a busy disk causes no elections
         for node in self.nodes:
             self.home(node).mkdir(mode=0o700, parents=True)
-            self._configure(node)
             self.connect_watchdog(node)
-
-    def create_cluster(self, timing: Mapping[str, float]) -> None:
-        """Power on all nodes, and create a cluster without services."""
-        self.settings = dict(timing)
-        self.bring_up()
-        self.wait_for("etcd to answer", self._try_create)
-        (self._path / "flags/created").touch()
-        for node in self.nodes:
-            self.wait_for_boot(node)
 
     def close(self) -> None:
         with self._mounts:
             super().close()
-        if parent := find_cgroup("self"):
-            ControlGroup(parent / self._cgroup).remove()
 
     def check_traces(self) -> None:
         """Check nothing, because hacore does not judge itself here."""
@@ -60,22 +45,15 @@ class LabMachines(NamespaceCluster):
 
     def _boot_command(self, node: str) -> list[str]:
         etcd = self._etcd_command(self.nodes.index(node), node) if node in self.members else ["sleep", "infinity"]
-        commands = etcd, hacore_command(self.config_dir(node), "node")
-        boot = [str(SCRIPTS / "boot.sh"), node, self._cgroup, *map(shlex.join, commands)]
-        return [*self._environment, "unshare", "--uts", "--cgroup", *boot]
-
-    def _find_init(self, node: str) -> str:
-        """Return the pid of boot.sh; "" if the node is off."""
-        pid = self.host_status()[node]["pid"]
-        children = read_file(f"/proc/{pid}/task/{pid}/children") if pid else None
-        return (children or b"").decode().strip()
+        commands = etcd, self.hacore_command(node, "node")
+        return [*self._environment, str(SCRIPTS / "boot.sh"), *map(shlex.join, commands)]
 
     def wait_for_boot(self, node: str) -> None:
-        self.wait_for(f"{node} to boot", lambda: read_file(f"/proc/{self._find_init(node)}/root/run/hacore.pid"))
+        self.wait_for(f"{node} to boot", lambda: read_file(f"/proc/{self.find_init(node)}/root/run/hacore.pid"))
 
     def spawn(self, node: str, *command: str) -> subprocess.Popen[str]:
         """Start a command on a node."""
-        enter = [*self._environment, "nsenter", "--all", "--target", self._find_init(node)]
+        enter = [*self._environment, *self.enter(node)]
         pipe = subprocess.PIPE
         return subprocess.Popen([*enter, *command], stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True)
 

@@ -7,14 +7,13 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.requests import HISTORY
-from tests.support.clusters.fake_clocks import needs_compiler
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import SECRET, run_hacore
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.store_locations import read_snapshot
 
-pytestmark = [needs_etcd, needs_namespaces, needs_compiler, pytest.mark.timed]
+pytestmark = [needs_etcd, needs_namespaces, pytest.mark.timed]
 
 
 @pytest.mark.slow

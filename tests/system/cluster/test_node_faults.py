@@ -37,7 +37,7 @@ HOUR_S = 3600
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
     """The shared cluster; at the end TLC checks its traces."""
-    with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"))) as cluster:
+    with closing(NamespaceCluster(tmp_path_factory.mktemp("nodes"), has_fake_clocks=True)) as cluster:
         cluster.start()
         yield cluster
     check_with_tlc(cluster)
@@ -102,7 +102,7 @@ def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None
     def fault(node: str) -> None:
         cluster.unplug(node)
         for each in cluster.nodes:
-            cluster.clocks.set(each, wall_s=-HOUR_S if each == node else HOUR_S)
+            cluster.set_clocks(each, wall_s=-HOUR_S if each == node else HOUR_S)
 
     check_failover(cluster, find_standby_node(cluster), fault)
 
@@ -110,10 +110,10 @@ def test_wall_clocks_do_not_affect_a_failover(cluster: NamespaceCluster) -> None
 @pytest.mark.slow
 def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
     """If daemons used a clock that can be set, it would reset healthy nodes, and the trace check would fail."""
-    cluster = NamespaceCluster(tmp_path)
+    cluster = NamespaceCluster(tmp_path, has_fake_clocks=True)
     try:
         cluster.start()
-        cluster.clocks.set("node1", boottime_s=HOUR_S)
+        cluster.set_clocks("node1", boottime_s=HOUR_S)
         cluster.wait_for("node1 to be reset", lambda: cluster.hardware_events("watchdog_reset"))
     finally:
         with pytest.raises(AssertionError, match="ResetInTime: node1"):

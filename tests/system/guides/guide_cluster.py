@@ -12,25 +12,22 @@ import shlex
 import struct
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.documents.schema import lrm_of, resources_of, status_of
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
-from hacore.linux.clock import now_s
-from hacore_lab.local.process_kills import remove_empty_cgroups
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 from tests.support.doc_commands import read_sections
 from tests.support.needs import SEARCH_PATH
+from tests.support.waiting import wait_for
 
 DISK_BYTES = 512 * 2**20
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 BOOT_SCRIPT = """
-hostname $node
 for tree in etc srv var/lib var/log; do
     mkdir -p $files/$tree/upper $files/$tree/work
     mount -t overlay overlay -o lowerdir=/$tree,upperdir=$files/$tree/upper,workdir=$files/$tree/work /$tree
@@ -41,9 +38,6 @@ install -d -m 1777 /run/postgresql /run/dev/shm
 cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* $disk /run/dev
 ln -s $disk /run/dev/disk/by-id/SHARED
 mount --bind /run/dev /dev
-mount -t tmpfs tmpfs /sys/fs/cgroup
-mkdir -p $cgroups
-mount -t cgroup2 cgroup2 $cgroups
 ip address flush to $address
 exec "$@"
 """
@@ -74,15 +68,11 @@ class GuideCluster(NamespaceCluster):
         finally:
             subprocess.run(["losetup", "--detach", *self.disks.values()], check=True)
             (self.path / "disk").unlink()
-            for node in self.nodes:
-                remove_empty_cgroups(self.home(node) / "services")
 
-    def _boot_prefix(self, node: str) -> list[str]:
-        cgroups = next(mount.point for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2")
-        values = {"node": node, "files": self.path / node, "disk": self.disks[node]}
-        values |= {"cgroups": cgroups, "address": self.address}
+    def _boot_command(self, node: str) -> list[str]:
+        values = {"files": self.path / node, "disk": self.disks[node], "address": self.address}
         script = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items()) + BOOT_SCRIPT
-        return ["unshare", "--ipc", "--uts", "sh", "-ec", script, "boot"]
+        return ["sh", "-ec", script, "boot", *super()._boot_command(node)]
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -105,9 +95,8 @@ class GuideCluster(NamespaceCluster):
 
     def run_on(self, node: str, script: str) -> str:
         """Run a script on a node, where it must succeed, and return its output."""
-        hacore = shlex.join([*self._python, "-m", "hacore", "-C", str(self.config_dir(node))])
-        enter = ["nsenter", "--all", "--target", str(self.etcd_pid(node))]
-        done = self._run_script(enter, f'hacore() {{ {hacore} "$@"; }}{STAND_INS}{script}')
+        hacore = shlex.join(self.hacore_command(node))
+        done = self._run_script(self.enter(node), f'hacore() {{ {hacore} "$@"; }}{STAND_INS}{script}')
         assert done.returncode == 0, f"{node}: {script}\n{done.stdout}{done.stderr}{self.format_timeline()}"
         return done.stdout
 
@@ -151,11 +140,12 @@ class GuideCluster(NamespaceCluster):
 
     def read(self) -> Snapshot:
         """Read all documents; an isolated member of etcd, or one without a leader, does not answer."""
-        until_s = now_s() + MAX_WAIT_S
-        while not isinstance(answer := self.store.read(("",)), Snapshot):
-            assert now_s() < until_s, answer
-            time.sleep(0.1)
-        return answer
+
+        def try_read() -> Snapshot | None:
+            answer = self.store.read(("",))
+            return answer if isinstance(answer, Snapshot) else None
+
+        return wait_for("etcd to answer", try_read, MAX_WAIT_S, interval_s=0.1)
 
     def is_settled(self) -> bool:
         """Whether every service runs, and all nodes are online if there is one."""

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from benchmarks.postgresql import FAULTS, GROUP, PSQL, Workload
-from tests.support.clusters.fake_clocks import needs_compiler
 from tests.support.clusters.process_cluster import run_hacore
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -16,7 +15,7 @@ from tests.support.needs import needs, needs_control_groups
 from tests.system.guides.guide_cluster import GuideCluster
 
 pytestmark = [
-    *(needs_etcd, needs_namespaces, needs_compiler, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),
+    *(needs_etcd, needs_namespaces, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),
     needs("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "/dev/loop-control", "mkfs.ext4", "fuser", "dpkg"),
 ]
 needs_postgresql = needs(PSQL, "/usr/lib/postgresql/15/bin/postgres")
