@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from benchmarks.postgresql import FAULTS, GROUP, PSQL, Workload
-from tests.support.clusters.process_cluster import run_hacore
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
@@ -44,7 +43,7 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "group:web runs on node2" in run_hacore(cluster.directory, "why", "moved", "group:web").stdout
+    assert "group:web runs on node2" in cluster.run_hacore("why", "moved", "group:web").stdout
     cluster.run_on(
         "node2",
         "hacore rules add boot proc:app --after group:web --strict; hacore stop group:web --wait 60\n"
