@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from hacore.admin.api import configuration, control, drill, edits, members, node_queries, repairs
-from hacore.admin.api.arguments import check_arguments, convert_argument, require_member
+from hacore.admin.api.arguments import require_member
 from hacore.admin.api.control import plan_command
 from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Documents
@@ -20,7 +20,6 @@ from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quo
 from hacore.admin.api.store_access import StoreConnection, describe_service, open_as_operator, read
 from hacore.admin.explain.conditions import Condition
 from hacore.core.documents.schema import resources_of
-from hacore.core.errors import ArgumentError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.stores import Store
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
     from hacore.admin.api.history import Explainer, HistoryReport
 
 
-@check_arguments
 class Planner:
     """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
 
@@ -71,7 +69,6 @@ class Planner:
         return tuple(warning.text for warning in found)
 
 
-@check_arguments
 class Cluster(StoreConnection):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
@@ -84,9 +81,7 @@ class Cluster(StoreConnection):
 
         While a method waits, ``on_progress`` is called with one line of text per step.
         """
-        path = convert_argument("directory", directory, Path)
-        if not callable(on_progress):
-            raise ArgumentError("on_progress must be a function, such as print")
+        path = Path(directory)
         return cls(path, open_as_operator(path), on_progress)
 
     def status(self) -> ClusterStatus:

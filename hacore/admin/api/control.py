@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from time import thread_time
 from typing import Literal
 
 from hacore.admin.api import goals
-from hacore.admin.api.arguments import check_arguments, get_managed, require_member
-from hacore.admin.api.goals import Goal, Progress, command_progress
+from hacore.admin.api.arguments import get_managed, require_member
+from hacore.admin.api.goals import Goal, Progress, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition, WarningCode
+from hacore.admin.explain.conditions import Condition
+from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
@@ -30,24 +31,22 @@ POLL_INTERVAL_S = 0.05
 PAUSE_FACTOR = 4
 """A wait pauses this many times as long as its last evaluation has computed, so it uses about a fifth of a core."""
 RETRY_INTERVAL_S = 0.5
-TIMEOUT_ADVICE = "the command remains in effect; see `hacore status`"
+TIMEOUT_ADVICE = "the request remains in effect; see `hacore why waiting`"
 
 
-@check_arguments
 @dataclass(frozen=True)
 class Operation:
     """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
 
     _cluster: StoreConnection = field(repr=False)
     _goal: Goal = field(repr=False)
-    _timeout_advice: str = field(repr=False)
     warnings: tuple[Condition, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""
-        return self._goal(ClusterView(read(self._cluster.store), time_of_day_s()))
+        return check_goal(self._goal, ClusterView(read(self._cluster.store), time_of_day_s()))
 
     def wait(self, timeout_s: float) -> None:
         """Return when the request has had its effect, even if the store has failed to answer meanwhile.
@@ -59,19 +58,20 @@ class Operation:
         if progress.done is False:
             raise OperationFailedError(f"not done: {progress.text}")
         if not progress.done:
-            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {self._timeout_advice}")
+            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {TIMEOUT_ADVICE}")
+        self._cluster.on_progress("done")
 
 
-def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], goal: Goal) -> Operation:
+def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], *awaited: Goal) -> Operation:
     """Queue the command that ``make_command`` builds from the documents."""
 
     def change(snapshot: Snapshot) -> Commands:
         return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
 
-    return _write_queue(cluster, change, goal)
+    return _write_queue(cluster, change, *awaited)
 
 
-def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout_s: float) -> Operation:
+def _queue_with_retries(cluster: StoreConnection, text: str, timeout_s: float, *awaited: Goal) -> Operation:
     """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
     deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
 
@@ -85,7 +85,7 @@ def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout
 
     while True:
         try:
-            return _write_queue(cluster, change, goal)
+            return _write_queue(cluster, change, *awaited)
         except StoreUnavailableError as problem:
             if now_s() >= deadline_s:
                 if not may_be_queued:
@@ -98,10 +98,11 @@ def _queue_with_retries(cluster: StoreConnection, text: str, goal: Goal, timeout
         time.sleep(RETRY_INTERVAL_S)
 
 
-def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], goal: Goal) -> Operation:
+def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], *awaited: Goal) -> Operation:
     """Change the queue, and return the operation for its last command."""
     queued = update(cluster.store, COMMANDS, change).queue[-1]
-    return Operation(cluster, partial(command_progress, queued.id, goal), TIMEOUT_ADVICE, command=queued)
+    goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
+    return Operation(cluster, goal, command=queued)
 
 
 def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
@@ -114,11 +115,11 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
         if isinstance(seen, Unavailable):
             progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
         else:
-            progress, since = goal(ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
+            progress, since = check_goal(goal, ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
         if progress.text not in {shown, ""}:
             cluster.on_progress(progress.text)
         shown = progress.text
-        if progress.done is not None or now_s() >= deadline_s:
+        if progress.done is not None or not now_s() < deadline_s:  # a timeout of NaN has passed, too
             return progress
         until_s = min(deadline_s, now_s() + READ_INTERVAL_S)
         pause_s = min(PAUSE_FACTOR * (thread_time() - began_cpu_s), until_s - now_s())
@@ -156,7 +157,7 @@ def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
 def cancel_migration(cluster: StoreConnection, sid: str) -> Operation:
     """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
     source = get_managed(read(cluster.store), sid).node
-    return queue_command(cluster, lambda _: f"cancel-move {sid}", partial(goals.cancellation_progress, sid, source))
+    return queue_command(cluster, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
 
 
 def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
@@ -174,32 +175,10 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
         return f"{verb} {sid} {node}"
 
-    operation = queue_command(cluster, make_command, goals.move_progress(sid, node))
+    operation = queue_command(cluster, make_command, partial(goals.arrive, sid, node))
     # The plan only adds warnings, so the move need not wait for it.
     expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
-    warnings = (*_warn_of_other_node(expected, sid, node), *_warn_of_doubtful_starts(expected))
-    return replace(operation, warnings=warnings)
-
-
-def _warn_of_doubtful_starts(expected: Plan) -> tuple[Condition, ...]:
-    """Return a warning for each service whose new node has reported to lack something, such as its image."""
-    return tuple(Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
-
-
-def _warn_of_other_node(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
-    """Yield a warning if the service would move to the node, but not stay there."""
-    events = [event for event in expected.events if event.fields.get("sid") == sid]
-    if expected.nodes.get(sid) == node or not any(event.fields.get("target") == node for event in events):
-        return
-    if any(event.kind == "service_recovered" for event in events):
-        text = f"the node of {sid} is not online, so {sid} is recovered on {expected.nodes[sid]} instead"
-        yield Condition(WarningCode.RECOVERED_INSTEAD, sid, text)
-    else:
-        text = (
-            f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}, which is preferred; to change "
-            f"that, see `hacore rules`, or run `hacore set {sid} --no-failback`"
-        )
-        yield Condition(WarningCode.WILL_NOT_STAY, sid, text)
+    return replace(operation, warnings=(*warn_of_return(expected, sid, node), *warn_of_doubtful_starts(expected)))
 
 
 # ----------------------------------------------------------------------------------------------------- maintenance
@@ -207,6 +186,7 @@ def _warn_of_other_node(expected: Plan, sid: str, node: str) -> Iterator[Conditi
 
 def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
     """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+
     from hacore.admin.api.status_reader import find_quorum_warnings
 
     seen = read(cluster.store)
@@ -219,12 +199,9 @@ def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
             raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
         return f"enable-node-maintenance {node}"
 
-    operation = queue_command(cluster, make_command, partial(goals.evacuation_progress, node))
+    operation = queue_command(cluster, make_command, partial(goals.drain_node, node))
     expected = plan_command(seen, f"enable-node-maintenance {node}")
-    for sid, reason in expected.stranded.items():
-        code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
-        warnings += (Condition(code, sid, f"{sid} {reason}"),)
-    return replace(operation, warnings=warnings + _warn_of_doubtful_starts(expected))
+    return replace(operation, warnings=(*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
 
 
 def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
@@ -234,7 +211,7 @@ def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
         require_member(snapshot, node)
         return f"disable-node-maintenance {node}"
 
-    return queue_command(cluster, make_command, partial(goals.return_progress, node))
+    return queue_command(cluster, make_command, partial(goals.return_node, node))
 
 
 def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
@@ -246,18 +223,18 @@ def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze
     seen = read(cluster.store)
     current = status_of(seen).disarm
     if current is None or _is_queued(seen, "arm-ha"):
-        return queue_command(cluster, lambda _: f"disarm-ha {mode}", goals.disarm_progress)
+        return queue_command(cluster, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
     if current.mode != mode:
         raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
-    return Operation(cluster, goals.disarm_progress, TIMEOUT_ADVICE)
+    return Operation(cluster, goals.release_watchdogs)
 
 
 def arm(cluster: StoreConnection) -> Operation:
     """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
     seen = read(cluster.store)
     if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
-        return Operation(cluster, goals.arm_progress, TIMEOUT_ADVICE)
-    return queue_command(cluster, lambda _: "arm-ha", goals.arm_progress)
+        return Operation(cluster, goals.arm_cluster)
+    return queue_command(cluster, lambda _: "arm-ha", goals.arm_cluster)
 
 
 def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
@@ -268,14 +245,12 @@ def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
     While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
     StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
     """
-    return _queue_with_retries(cluster, "shutdown-cluster", goals.shutdown_progress, timeout_s)
+    return _queue_with_retries(cluster, "shutdown-cluster", timeout_s, goals.stop_all_services)
 
 
 def cancel_shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
     """End a ``shutdown``, if there is one; done when the master has requested the starts. Retries as ``shutdown``."""
-    return _queue_with_retries(
-        cluster, "resume-cluster", lambda _: goals.Progress("the services may start again", True), timeout_s
-    )
+    return _queue_with_retries(cluster, "resume-cluster", timeout_s)
 
 
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
@@ -299,7 +274,7 @@ def fence(cluster: StoreConnection, node: str) -> Operation:
         _require_fenceable(snapshot, node)
         return f"fence {node}"
 
-    return queue_command(cluster, make_command, partial(goals.fencing_progress, node))
+    return queue_command(cluster, make_command, partial(goals.fence_node, node))
 
 
 def confirm_off(cluster: StoreConnection, node: str) -> Operation:
@@ -312,7 +287,7 @@ def confirm_off(cluster: StoreConnection, node: str) -> Operation:
         _require_fenceable(snapshot, node)
         return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
 
-    return queue_command(cluster, make_command, partial(goals.recovery_progress, node))
+    return queue_command(cluster, make_command, partial(goals.release_services, node))
 
 
 def _require_fenceable(snapshot: Snapshot, node: str) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.configuration import Configuration, restore_configuration, write_configuration
-from hacore.admin.api.goals import Progress
+from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
@@ -228,7 +228,7 @@ class _Tour:
         """Return the move when the dependents work again, or else with their problem."""
         checks = [partial(self._check_dependent, before, sid) for sid in self._dependents]
         try:
-            self._await(partial(goals.combined_progress, checks), timeout_s)
+            self._await(partial(goals.reach_all, checks), timeout_s)
         except HacoreError as problem:
             return replace(move, problem=str(problem))
         return move
@@ -240,14 +240,14 @@ class _Tour:
         if away := [sid for sid in self._sids if sid in records and records[sid].node != node]:
             command = control.relocate(self._cluster, away[0], node).command
             assert command is not None
-            is_taken = partial(goals.command_progress, command.id, lambda _: Progress("", done=True))
-            progress = control.follow(self._cluster, is_taken, timeout_s)
+            progress = control.follow(self._cluster, partial(goals.process_command, command.id), timeout_s)
             if progress.done is False:
                 raise RefusedError(progress.text)
             self._down_since_s = self._down_since_s or began_s
             if not progress.done:
                 raise OperationFailedError(f"not begun after {timeout_s:g} s: {progress.text}")
         self._await(partial(self._check_arrivals, before, node), timeout_s)
+        self._cluster.on_progress(f"{self._sids[0]} works on {node}")
 
     def _await(self, goal: goals.Goal, timeout_s: float) -> None:
         progress = control.follow(self._cluster, goal, timeout_s)
@@ -256,61 +256,62 @@ class _Tour:
         if not progress.done:
             raise OperationFailedError(progress.text)
 
-    def _check_movable(self, view: ClusterView) -> Progress:
-        """Done when no move is queued or in progress, because the master refuses another one meanwhile."""
+    def _check_movable(self, view: ClusterView) -> Obstacles:
+        """Wait until no move is queued or in progress, because the master refuses another one meanwhile."""
         if view.commands:
-            return Progress("waiting for the master")
+            yield "waiting for the master"
         for sid in self._sids:
             if (record := view.manager.services.get(sid)) and record.state not in {"started", "stopped"}:
-                return Progress(f"{sid}: {record.state} on {record.node}", False if record.state == "error" else None)
-        return Progress("", done=True)
+                if record.state == "error":
+                    raise OperationFailedError(goals.describe_wait(view, sid))
+                yield goals.describe_wait(view, sid)
 
-    def _check_arrivals(self, before: ClusterView, node: str, view: ClusterView) -> Progress:
-        """Done when all services work on the node; failed as soon as one of them has failed."""
-        pending = []
+    def _check_arrivals(self, before: ClusterView, node: str, view: ClusterView) -> Obstacles:
+        """Wait until all services work on the node. Fails as soon as any of them has failed."""
+        pending: list[str] = []
         for sid in self._sids:
-            if sid not in view.resources or view.resources[sid].state != "started":
-                return Progress(f"another command has stopped or removed {sid}", done=False)
+            _require_started(view, sid)
             # The usual retries would prolong the outage, unless the service has nowhere better to go.
-            if node != self._home and (visit := self._check_visit(before, view, sid, node)):
-                if visit.done is False:
-                    return visit
-                pending.append(visit.text)
+            if node != self._home:
+                pending += self._check_visit(before, view, sid, node)
             if not _is_serving(view, sid, node):
-                progress = goals.move_progress(sid, node)(view)
-                if progress.done is False:
-                    return progress
-                pending.append(progress.text)
-        return Progress(pending[0]) if pending else Progress(f"{self._sids[0]} works on {node}", done=True)
+                pending += [*goals.arrive(sid, node, view), f"{sid} does not work on {node} yet"]
+        return iter(pending)
 
-    def _check_dependent(self, before: ClusterView | None, sid: str, view: ClusterView) -> Progress:
-        """Done when the dependent works after its restart. With ``before``, its first failure since then is final."""
-        record, resource = view.manager.services.get(sid), view.resources.get(sid)
-        if record is None or resource is None or resource.state != "started":
-            return Progress(f"another command has stopped or removed {sid}", done=False)
-        progress = Progress(f"{sid}: {record.state} on {record.node}", False if record.state == "error" else None)
+    def _check_dependent(self, before: ClusterView | None, sid: str, view: ClusterView) -> Obstacles:
+        """Wait until the dependent works after its restart. With ``before``, its first failure since then is final."""
+        _require_started(view, sid)
+        record = view.manager.services[sid]
         # While its stop is due, the reports are about the run before the move.
-        if record.state == "started" and sid not in view.manager.dependent_stops:
-            if before and (visit := self._check_visit(before, view, sid, record.node)):
-                progress = visit
-            elif _is_serving(view, sid, record.node):
-                return Progress("", done=True)
-        return Progress(f"the dependent {sid} is not ready ({progress.text})", progress.done)
+        is_current = record.state == "started" and sid not in view.manager.dependent_stops
+        try:
+            if record.state == "error":
+                raise OperationFailedError(goals.describe_wait(view, sid))
+            pending = [*self._check_visit(before, view, sid, record.node)] if before and is_current else []
+        except OperationFailedError as problem:
+            raise OperationFailedError(f"the dependent {sid} is not ready ({problem})") from None
+        if pending or not (is_current and _is_serving(view, sid, record.node)):
+            reason = pending[0] if pending else goals.describe_wait(view, sid)
+            yield f"the dependent {sid} is not ready ({reason})"
 
-    def _check_visit(self, before: ClusterView, view: ClusterView, sid: str, node: str) -> Progress | None:
-        """Return a failure on the node since ``before``, or a part that does not work yet, even an optional one."""
-        problem, waiting = view.lrms[node].problems.get(sid), None
+    def _check_visit(self, before: ClusterView, view: ClusterView, sid: str, node: str) -> Obstacles:
+        """Yield the parts that do not work yet, even optional ones. Fails for a failure there since ``before``."""
+        problem = view.lrms[node].problems.get(sid)
         if problem and problem != before.lrms[node].problems.get(sid):
-            return Progress(problem.reason, done=False)
+            raise OperationFailedError(problem.reason)
         for part, health in _find_unready_parts(view, sid, node).items():
             if part in self._idle_parts:
                 continue
             subject = part or sid
             text = f"{subject} on {node}: {health.state}: {health.reason}".removesuffix(": ")
             if health.state not in {STARTING, "waiting"}:
-                return Progress(text, done=False)
-            waiting = waiting or Progress(text)
-        return waiting
+                raise OperationFailedError(text)
+            yield text
+
+
+def _require_started(view: ClusterView, sid: str) -> None:
+    if sid not in view.manager.services or sid not in view.resources or view.resources[sid].state != "started":
+        raise OperationFailedError(f"another command has stopped or removed {sid}")
 
 
 def _list_working_dependents(view: ClusterView, sids: Sequence[str]) -> list[str]:

@@ -5,7 +5,7 @@ With ``dry_run``, a method makes the same checks and returns the same result, bu
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -46,9 +46,10 @@ from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition, WarningCode, find_conditions, find_request_warnings
+from hacore.admin.explain.conditions import Condition, WarningCode, find_conditions
+from hacore.admin.explain.request_conditions import find_request_warnings, warn_of_other_nodes
 from hacore.core.documents.checks import get_part_id
-from hacore.core.documents.node_reports import collect_reports, reports_on_new_service
+from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import is_secret
 from hacore.core.documents.rules import Rule, drop_services, list_named_services
 from hacore.core.documents.schema import (
@@ -56,20 +57,15 @@ from hacore.core.documents.schema import (
     Resource,
     Secret,
     Settings,
-    admitted_of,
     check_node,
     check_sid,
     dump,
-    member_key,
-    members_of,
-    resources_of,
     status_of,
 )
-from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
+from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError, WaitTimeoutError
 from hacore.core.evidence.detached_parts import assign_roles
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import UNSTABLE_STATES, Plan, check_stable
-from hacore.core.manager.start_order import find_dependents, start_orders_of
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.machine import load_config
@@ -87,7 +83,6 @@ ADMISSION_TIMEOUT_S = 30.0
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
 START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.SHUT_DOWN})
 """The conditions under which the requested state started would not start a service."""
-NOT_ADMITTED = "no master has admitted its new configuration yet"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,17 +103,11 @@ class Applied(Operation):
 
     @property
     def restarts(self) -> tuple[str, ...]:
-        """The running services that are restarted. A member of a group is written as GROUP/NAME."""
+        """The running services that are restarted."""
         view = ClusterView(self._revision.snapshot, time_of_day_s())
         old, new = self._revision.old.services, self._revision.new.services
         requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
-        members = (
-            restarted
-            for sid in new.keys() & old.keys()
-            for name, _ in new[sid].member_restarts.items() - old[sid].member_restarts.items()
-            for restarted in _list_restarted_with(view, sid, name)
-        )
-        return (*(sid for sid in requested if _is_outdated(view, sid, new[sid])), *members)
+        return tuple(sid for sid in requested if _is_outdated(view, sid, new[sid]))
 
     @property
     def is_changed(self) -> bool:
@@ -137,40 +126,17 @@ class Addition(Applied):
     requested_state: str
 
 
-@dataclass(frozen=True, kw_only=True)
-class Change(Applied):
-    """A changed service. ``wait`` returns when the service is in its requested state, after any requested restart."""
-
-    requested_state: str
-    start_settings: tuple[str, ...]
-    """The changed settings that take effect only when the service starts. Other changes take effect at once."""
-    was_running: bool
+def _conclude(
+    cluster: StoreConnection, revision: Revision, *awaited: goals.Goal, warnings: Iterable[Condition] = ()
+) -> Applied:
+    """Return the result of a change that is done when these goals are reached."""
+    return Applied(cluster, partial(goals.reach_all, awaited), (*revision.warnings, *warnings), _revision=revision)
 
 
-@dataclass(frozen=True, kw_only=True)
-class Removal(Applied):
-    """Where and in which state a removed service was left; the state is None if no master had a record of it."""
-
-    node: str
-    state: str | None
-
-    @property
-    def removed_rules(self) -> list[str]:
-        """The ids of the rules that had no meaning without the service."""
-        return sorted(self._revision.old.rules.keys() - self._revision.new.rules.keys())
-
-    @property
-    def changed_rules(self) -> list[str]:
-        """The ids of the rules that remain for their other services."""
-        old, new = self._revision.old.rules, self._revision.new.rules
-        return sorted(id_ for id_, rule in new.items() if rule != old[id_])
-
-
-def _conclude(cluster: StoreConnection, revision: Revision, *, awaits_timing: bool = False) -> Applied:
-    """Return the result of a change that is done at once, or when the nodes use the new timing."""
-    goal = goals.timing_progress if awaits_timing else lambda _: goals.Progress("", done=True)
-    advice = "the change continues; see `hacore status`"
-    return Applied(cluster, goal, advice, revision.warnings, _revision=revision)
+def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) -> Applied:
+    """Return the result of a change that is done when the service is in its requested state."""
+    goal = partial(goals.reach_state, sid, revision.new.services[sid].state)
+    return _conclude(cluster, revision, goal, warnings=_warn_of_services(revision, [sid]))
 
 
 # -------------------------------------------------------------------------------------------------- a cluster file
@@ -219,17 +185,16 @@ def apply_edits(
 
 
 def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
-    written = revision.new.services
-    awaited: list[goals.Goal] = [partial(goals.admitted_progress, sid, written[sid]) for sid in file.services]
+    awaited: list[goals.Goal] = []
+    for sid in file.services:
+        written = revision.new.services[sid]
+        if written.state != "ignored":
+            awaited += partial(goals.admit_definition, sid, written), partial(goals.search_other_nodes, sid)
+        awaited.append(partial(goals.reach_state, sid, written.state))
     if revision.new.settings.timing != revision.old.settings.timing:
-        awaited.append(goals.timing_progress)
-    return Applied(
-        cluster,
-        partial(goals.combined_progress, awaited),
-        "the file is applied, and hacore keeps trying; see `hacore status`",
-        (*revision.warnings, *_warn_of_file(file, revision)),
-        _revision=revision,
-    )
+        awaited.append(goals.use_timing)
+    warnings = (*warn_of_other_nodes(file.nodes, revision.new.nodes), *_warn_of_services(revision, file.services))
+    return _conclude(cluster, revision, *awaited, warnings=warnings)
 
 
 def _merge_file(
@@ -309,14 +274,6 @@ def _is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     return view.get_started_version(sid) < resource.version
 
 
-def _warn_of_file(file: ClusterFile, revision: Revision) -> Iterator[Condition]:
-    members = members_of(revision.snapshot)
-    if file.nodes and {*file.nodes} != {*members}:
-        text = f"the file has the nodes {', '.join(file.nodes)}, but the cluster has {', '.join(members)}"
-        yield Condition(WarningCode.NODES_DIFFER, "", f"{text}; change the file, or see `hacore member --help`")
-    yield from _warn_of_services(revision, file.services)
-
-
 def _warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Condition, ...]:
     """Return the conditions of these services that matter after the change."""
     old, new = revision.old.services, revision.new.services
@@ -378,8 +335,7 @@ def add(
         warnings += _warn_of_new_service(read(cluster.store), sid)
     return Addition(
         cluster,
-        partial(goals.request_progress, sid),
-        _advise_waiting(sid),
+        partial(goals.reach_state, sid, added.state),
         warnings,
         _revision=revision,
         sid=sid,
@@ -403,11 +359,16 @@ def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, time
         return old.with_service(sid, count_change(get_configured(old.services, sid), restart=False))
 
     is_managed = revision.new.services[sid].state != "ignored"
-    if is_managed and not follow(cluster, partial(goals.presence_progress, sid), timeout_s).done:
+    if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
         _withdraw_if_running(cluster, sid)
     if any(warning.code == WarningCode.RESTART_NEEDED for warning in revision.warnings):
         write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
-    follow(cluster, partial(goals.first_start_progress, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
+    follow(cluster, partial(goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
+
+
+def _silence(cluster: StoreConnection) -> StoreConnection:
+    """Return the same connection, but without reports of progress."""
+    return StoreConnection(cluster.directory, cluster.store)
 
 
 def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
@@ -442,20 +403,20 @@ def change(
     sid: str,
     *,
     restart: bool = False,
-    check: bool = True,
+    skip_search: bool = False,
     dry_run: bool = False,
     **options: Any,
-) -> Change:
+) -> Applied:
     """Change the configuration of a service, as ``hacore set`` does. Options that are not given keep their values.
 
     With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another service
-    uses the new unit, address or disk, or, with ``check``, unless the other nodes report that it is absent there. A dry
-    run does not ask them.
+    uses the new unit, address or disk, or, unless the other nodes report that it is absent there. With ``skip_search``,
+    and in a dry run, they are not asked.
     """
-    edit = partial(change_service, sid, options, restart=restart, check=check)
+    edit = partial(_change_service, sid, options, restart=restart, skip_search=skip_search)
 
     def is_awaited(snapshot: Snapshot) -> bool:
-        return check and not dry_run and _needs_admission(snapshot, sid, options)
+        return not (skip_search or dry_run) and _needs_admission(snapshot, sid, options)
 
     def edit_first(snapshot: Snapshot, old: Configuration) -> Configuration:
         new = edit(snapshot, old)
@@ -471,38 +432,15 @@ def change(
         revision = Revision(
             revision.snapshot, revision.old, revision.old.with_service(sid, complete), revision.warnings
         )
-    old, new = revision.old.services[sid], revision.new.services[sid]
-    # The result's start_settings state the need for a restart.
-    found = (
-        warning for warning in _warn_of_services(revision, [sid]) if warning.code is not WarningCode.RESTART_NEEDED
-    )
-    warnings = (*found, *revision.warnings)
-    record = status_of(revision.snapshot).services.get(sid)
-    return Change(
-        cluster,
-        partial(goals.request_progress, sid),
-        _advise_waiting(sid),
-        warnings,
-        _revision=revision,
-        requested_state=new.state,
-        start_settings=changed_start_settings(old.config, new.config),
-        was_running=record is not None and record.state in RESTARTABLE_STATES,
-    )
+    return _conclude_service(cluster, revision, sid)
 
 
-def change_service(
-    sid: str,
-    options: ServiceOptions,
-    snapshot: Snapshot,
-    old: Configuration,
-    *,
-    restart: bool = False,
-    check: bool = True,
+def _change_service(
+    sid: str, options: ServiceOptions, snapshot: Snapshot, old: Configuration, *, restart: bool, skip_search: bool
 ) -> Configuration:
-    """Return the configuration with a service changed. Without ``check``, the master's search for it is waived."""
     current = get_configured(old.services, sid)
     new = _update_version(current, apply_options(current, options), restart=restart)
-    if not check and _needs_admission(snapshot, sid, options):
+    if skip_search and _needs_admission(snapshot, sid, options):
         new = replace(new, searched_version=new.version)
     return old.with_service(sid, new)
 
@@ -529,7 +467,10 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
     No LRM reads a definition before its admission. So if the caller is killed, the change only stays held back.
     """
     previous, written = revision.old.services[sid], revision.new.services[sid]
-    check_progress = partial(_check_admission, sid, written)
+    goal = partial(goals.admit_definition, sid, written)
+
+    def check_progress(snapshot: Snapshot) -> goals.Progress:
+        return goals.check_goal(goal, ClusterView(snapshot, time_of_day_s()))
 
     def undo(snapshot: Snapshot, old: Configuration) -> Configuration:
         current = old.services.get(sid)
@@ -540,42 +481,11 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
         return old.with_service(sid, _copy_definition(previous, current))
 
     try:
-        silent = StoreConnection(cluster.directory, cluster.store)
-        follow(silent, lambda view: check_progress(view.snapshot), ADMISSION_TIMEOUT_S)
+        follow(_silence(cluster), goal, ADMISSION_TIMEOUT_S)
     finally:  # also after Ctrl-C
         outcome = check_progress(restore_configuration(cluster, undo))
-    if outcome.done is None:
-        raise RefusedError(f"{sid} was not changed, because {outcome.text}; see `hacore status`, or {OVERRIDE_ADVICE}")
     if not outcome.done:
-        raise RefusedError(outcome.text)
-
-
-def _check_admission(sid: str, written: Resource, snapshot: Snapshot) -> goals.Progress:
-    """Return done when the master has admitted this definition, and failed if a node has it or cannot search for it."""
-    status, entry, current = status_of(snapshot), admitted_of(snapshot).get(sid), resources_of(snapshot).get(sid)
-    if current is None or current.config != written.config:
-        return goals.report_replaced_definition(sid)
-    is_new = sid not in status.services  # then it is searched for like a new service, before it gets a record
-    if is_new or (entry and entry.config == written.config):
-        return goals.Progress("", done=True)
-    if not (entry and entry.proposal_id and entry.proposed_config == written.config):
-        return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
-    reports = collect_reports(snapshot, status, entry.proposal_id, current.node)
-    if "" in reports.values():  # a refusal names all nodes that have a copy, so it waits for the last report
-        return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
-    for answer, problem, advice in (
-        ("running", "already runs on", "stop it there"),
-        ("unknown", "could not be checked on", "see the log of hacore there"),
-    ):
-        if nodes := ", ".join(node for node, report in reports.items() if report == answer):
-            text = f"{sid} was not changed, because its new configuration {problem} {nodes}"
-            return goals.Progress(f"{text}; {advice}, or {OVERRIDE_ADVICE}", done=False)
-    return goals.Progress(status.held_back.get(sid, NOT_ADMITTED))
-
-
-def _advise_waiting(sid: str) -> str:
-    """Return the advice for a service that has not reached its requested state in time."""
-    return f"hacore keeps trying; see `hacore why waiting {sid}`"
+        raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
 
 
 def start(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
@@ -605,7 +515,7 @@ def _request_member_state(cluster: StoreConnection, sid: str, member: str, state
     revision = write_configuration(cluster, request, dry_run=dry_run)
     if state == "started" and revision.new.services[sid].state != "started":
         return _conclude(cluster, revision)  # it starts with its group
-    return Applied(cluster, partial(goals.member_progress, sid, name, state), _advise_waiting(sid), _revision=revision)
+    return _conclude(cluster, revision, partial(goals.reach_member_state, sid, name, state))
 
 
 def _require_enabled(sid: str, resource: Resource, name: str) -> None:
@@ -618,18 +528,6 @@ def _require_enabled(sid: str, resource: Resource, name: str) -> None:
             )
 
 
-def _list_restarted_with(view: ClusterView, sid: str, name: str) -> Iterator[str]:
-    """Yield the member, and unless it is optional, the later members and the services that require the group."""
-    resource = view.resources[sid]
-    affected = assign_roles(resource.part_ids(), resource.optional_members, [name]).disabled
-    for member in view.services[sid].members:
-        if member.id in affected and member.requested != "stopped":
-            yield member_key(sid, member.name)
-    if name not in resource.optional_members:
-        dependents = find_dependents([rule for rule in start_orders_of(view.snapshot) if rule.restart]).get(sid, ())
-        yield from (other for other, service in view.services.items() if other in dependents and service.running)
-
-
 def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:
     """Return the resource with a request to restart the member. Raises InvalidInputError and RefusedError."""
     _require_enabled(sid, resource, name)
@@ -639,7 +537,7 @@ def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:
     return replace(resource, member_restarts={**restarts, name: restarts.get(name, 0) + 1})
 
 
-def restart(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+def restart(cluster: StoreConnection, sid: str, *, member: str | None = None) -> Applied:
     """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs.
 
     With ``member``, restart only that member of a group, and the later ones unless it is optional.
@@ -660,12 +558,10 @@ def restart(cluster: StoreConnection, sid: str, *, member: str | None = None, dr
             return old.with_service(sid, _count_member_restart(sid, resource, name))
         return old.with_service(sid, count_change(resource, restart=True))
 
-    revision = write_configuration(cluster, request_restart, dry_run=dry_run)
-    warnings = _warn_of_services(revision, [sid])
-    goal = partial(goals.restart_progress, sid, revision.new.services[sid].restart_version)
+    revision = write_configuration(cluster, request_restart)
     if name is not None:
-        goal, warnings = partial(goals.member_progress, sid, name, "started"), ()
-    return Applied(cluster, goal, "the restart is still requested", warnings, _revision=revision)
+        return _conclude(cluster, revision, partial(goals.reach_member_state, sid, name, "started"))
+    return _conclude_service(cluster, revision, sid)
 
 
 def stop(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
@@ -682,7 +578,7 @@ def stop(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_r
         return old.with_service(sid, replace(resource, state="stopped")) if resource.state == "started" else old
 
     revision = write_configuration(cluster, request_stop, dry_run=dry_run)
-    return Applied(cluster, partial(goals.stop_progress, sid), _advise_waiting(sid), _revision=revision)
+    return _conclude(cluster, revision, partial(goals.reach_state, sid, revision.new.services[sid].state))
 
 
 # ---------------------------------------------------------------------------------------------- removing a service
@@ -695,7 +591,7 @@ def remove(
     if_running: Literal["refuse", "stop", "leave"] = "refuse",
     timeout_s: float | None = None,
     dry_run: bool = False,
-) -> Removal:
+) -> Applied:
     """Take a service out of management and out of all rules. Rules that lose their meaning are removed.
 
     ``if_running="stop"`` disables the service and waits like ``Operation.wait``, by default for its stop timeout plus
@@ -717,10 +613,7 @@ def remove(
             )
         return _drop_service(sid, old)
 
-    revision = write_configuration(cluster, drop, dry_run=dry_run)
-    record = status_of(revision.snapshot).services.get(sid)
-    node, state = (record.node, record.state) if record else (revision.old.services[sid].node, None)
-    return Removal(**vars(_conclude(cluster, revision)), node=node, state=state)
+    return _conclude(cluster, write_configuration(cluster, drop, dry_run=dry_run))
 
 
 def _drop_service(sid: str, old: Configuration) -> Configuration:
@@ -739,12 +632,14 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
         return old.with_service(sid, replace(resource, state="disabled"))
 
     revision = write_configuration(cluster, disable, dry_run=dry_run)
-    if dry_run:
+    if dry_run or sid not in status_of(revision.snapshot).services:
         return
     if timeout_s is None:
         timeout_s = stop_timeout_s(sid, revision.new.services[sid].config) + REMOVE_MARGIN_S
-    advice = f"it was not removed, and its requested state is disabled; run `hacore remove {sid}` when it is stopped"
-    Operation(cluster, partial(goals.removal_progress, sid), advice).wait(timeout_s)
+    try:
+        _conclude(cluster, revision, partial(goals.reach_state, sid, "disabled")).wait(timeout_s)
+    except WaitTimeoutError as problem:
+        raise WaitTimeoutError(f"{problem}; when it is stopped, run `hacore remove {sid}` again") from None
 
 
 # ------------------------------------------------------------------------------- rules, settings and fence devices
@@ -789,8 +684,8 @@ def change_settings(cluster: StoreConnection, changes: Mapping[str, JSON], *, dr
         return old._replace(settings=_merge_settings(cluster.directory, old.settings, changes))
 
     # A repeated command also waits for the timing, which the nodes may not use yet.
-    names_timing = any(name.startswith("timing.") for name in changes)
-    return _conclude(cluster, write_configuration(cluster, merge, dry_run=dry_run), awaits_timing=names_timing)
+    awaited = [goals.use_timing] if any(name.startswith("timing.") for name in changes) else []
+    return _conclude(cluster, write_configuration(cluster, merge, dry_run=dry_run), *awaited)
 
 
 def _merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSON]) -> Settings:
@@ -817,7 +712,6 @@ def add_fence_device(
     parameters: Mapping[str, str | Secret],
     *,
     level: int | None = None,
-    dry_run: bool = False,
 ) -> Applied:
     """Add a fence device for a node, as a new last level, or to an existing ``level``, counted from 1.
 
@@ -842,12 +736,10 @@ def add_fence_device(
             raise NotFoundError(f"{node} has {len(levels)} levels; the next one is {len(levels) + 1}")
         return old.with_fence_devices({node: levels})
 
-    return _conclude(cluster, write_configuration(cluster, insert, dry_run=dry_run))
+    return _conclude(cluster, write_configuration(cluster, insert))
 
 
-def remove_fence_devices(
-    cluster: StoreConnection, node: str, *, level: int | None = None, dry_run: bool = False
-) -> Applied:
+def remove_fence_devices(cluster: StoreConnection, node: str, *, level: int | None = None) -> Applied:
     """Remove all fence devices of a node, or those of one level; later levels move up. Raises NotFoundError."""
 
     def drop(_: Snapshot, old: Configuration) -> Configuration:
@@ -858,4 +750,4 @@ def remove_fence_devices(
             raise NotFoundError(f"{node} has no level {level}, only {len(levels)}")
         return old.with_fence_devices({node: levels[: level - 1] + levels[level:]})
 
-    return _conclude(cluster, write_configuration(cluster, drop, dry_run=dry_run))
+    return _conclude(cluster, write_configuration(cluster, drop))

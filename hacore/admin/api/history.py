@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hacore.admin.api.arguments import check_arguments
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.explain.pending import explain_waiting
@@ -77,7 +76,6 @@ def _list_nodes(entry: Entry) -> list[str]:
     return [node for node in (entry.node, entry.about.get("moved_to")) if node]
 
 
-@check_arguments
 class Explainer:
     """The result of ``Cluster.why``. Its methods read the store, and raise NotFoundError without such an event."""
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from hacore.admin.api.arguments import check_arguments, require_member
+from hacore.admin.api.arguments import require_member
 from hacore.admin.api.configuration import READ_KEYS, ChangeChecks, Configuration, Revision
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
@@ -42,7 +42,6 @@ from hacore.proxmox.backend import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.proxmox.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
 
 
-@check_arguments
 class Documents:
     """The result of ``Cluster.documents``. A ``key`` names a document, a ``path`` of names and indexes a part of it.
 

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
-from urllib.parse import urlsplit
 
 from msgspec import Struct, to_builtins
 
@@ -29,10 +28,11 @@ from hacore.admin.explain.cluster_view import (
     ServiceStatus,
     timing_or_default,
 )
-from hacore.admin.explain.conditions import Condition, Severity, WarningCode, find_conditions, find_etcd_conditions
+from hacore.admin.explain.conditions import Condition, Severity, find_conditions, find_etcd_conditions
+from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RelayedStore, serve_client
-from hacore.core.documents.schema import PAIR_KEY, Command, Disarm, Refusal, settings_of, status_of
+from hacore.core.documents.schema import Command, Disarm, Refusal
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
@@ -126,39 +126,10 @@ def diagnose_outage(directory: Path) -> list[Condition]:
 
 
 def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
-    """Return a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow.
-
-    A member is on that machine if it has the node's name, or one of its addresses.
-    """
+    """Ask etcd's members, and return a warning if the store would be lost with the machine of ``node``."""
     health, listener = read_health(store), PeerDirectory.of(snapshot).listeners.get(node)
     addresses = {*listener.addresses} - {LOOPBACK} if listener else set()
-    members = health.members if health else ()
-    own = {member.name for member in members if member.name == node or urlsplit(member.url).hostname in addresses}
-    if not health or not health.has_quorum_without(()) or health.has_quorum_without(own):
-        return ()
-    if snapshot[PAIR_KEY].value:
-        return _find_takeover_warnings(snapshot, health, node)
-    down = ", ".join(member.name for member in members if member.problem)
-    cause = (
-        f"its member {down} fails its check from this machine" if down else f"it has only {len(members)} of 3 members"
-    )
-    effect = f"without {node} nothing is recovered, and unless it is shut down in order, all services may be killed"
-    text = f"etcd needs {node} for its quorum, because {cause}; {effect}"
-    return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
-
-
-def _find_takeover_warnings(snapshot: Snapshot, health: EtcdHealth, node: str) -> tuple[Condition, ...]:
-    """Return a warning if the other machine of a pair could not take over from ``node``."""
-    if len(health.members) == 1:
-        cause = "the other machine has no voting member"
-    elif not settings_of(snapshot).fencing.get(node):
-        cause = f"a takeover needs a fence device for {node}"
-    elif status_of(snapshot).disarm:
-        cause = "there is no takeover while the cluster is disarmed"
-    else:
-        return ()
-    text = f"etcd needs {node} for its quorum, because {cause}; without {node} nothing is recovered"
-    return (Condition(WarningCode.NEEDED_FOR_QUORUM, node, text),)
+    return tuple(warn_of_quorum(snapshot, health, node, addresses)) if health else ()
 
 
 FIRST_PAUSE_S = 0.01

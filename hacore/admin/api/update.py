@@ -23,8 +23,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from hacore.admin.api.status_reader import find_quorum_warnings
+from hacore.admin.api.store_access import read
 from hacore.core.documents.schema import STATUS, UPDATE, Update, dump
-from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.durations import Timing
@@ -57,7 +57,7 @@ def update_node(directory: Path, node: str, command: Sequence[str], report: Call
     timing = timing_of(read_settings(directory))
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
         if command:  # it may restart etcd
-            for warning in find_quorum_warnings(store, _read(store), node):
+            for warning in find_quorum_warnings(store, read(store), node):
                 report(f"warning: {warning.text}")
         try:
             _NodeUpdate(directory, node, store, timing, report).run(command)
@@ -116,19 +116,12 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
 def clear_update_marker(directory: Path, node: str) -> None:
     """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
     with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
-        seen = _read(store)
+        seen = read(store)
         answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
     if isinstance(answer, Unavailable):
         raise StoreError(f"the store did not answer: {answer.reason}; {OUTAGE_ADVICE}")
     if not isinstance(answer, Committed):
         raise NotFoundError(f"no update of {node} is in progress")
-
-
-def _read(store: Store) -> Snapshot:
-    answer = store.read(("",))
-    if isinstance(answer, Unavailable):
-        raise StoreError(f"the store did not answer, so there may be no quorum: {answer.reason}; {OUTAGE_ADVICE}")
-    return leave_out_invalid(answer)
 
 
 class _NodeUpdate:
@@ -207,9 +200,9 @@ class _NodeUpdate:
     def _require_live_master(self) -> None:
         """Wait until the master renews its lock, which a live one does every round; the owner alone may be a dead
         one."""
-        first = _read(self.store)
+        first = read(self.store)
         give_up_s = now_s() + self.timing.lock_ttl_s
-        while not (reason := refusal_reason(snapshot := _read(self.store), self.node)):
+        while not (reason := refusal_reason(snapshot := read(self.store), self.node)):
             master = Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner
             if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
                 return
@@ -223,7 +216,7 @@ class _NodeUpdate:
         """Write the document ``update``, if the cluster's state permits an update, and remove it at the end. Yields
         that state."""
         while True:
-            snapshot = _read(self.store)
+            snapshot = read(self.store)
             if reason := refusal_reason(snapshot, self.node):
                 raise RefusedError(reason)
             answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
@@ -252,7 +245,7 @@ class _NodeUpdate:
                 f"once they are frozen; see hacore status"
             )
         try:
-            snapshot = _read(self.store)
+            snapshot = read(self.store)
         except StoreError as problem:
             raise UpdateIncompleteError(f"{problem}; the LRM is restarted") from None
         if not has_released_lock(snapshot, self.node):
@@ -273,7 +266,7 @@ class _NodeUpdate:
             if pid == daemons[daemon]:
                 return f"the daemon {daemon} has not restarted"
         try:
-            snapshot = _read(self.store)
+            snapshot = read(self.store)
         except StoreError as problem:
             return str(problem)
         if awaits_dpkg and (wait := explain_upgrade_wait(snapshot, self.node)):

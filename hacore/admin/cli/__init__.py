@@ -23,7 +23,7 @@ class LazyCommand(NamedTuple):
     location: str
     """As ``module:name``. A module without a package is in this one."""
     summary: str = ""
-    """Its line in `hacore --help`, which must equal its ``short_help`` unless its neighbours share the line."""
+    """Its line in `hacore --help`, which neighbours may share. It is also the default of its ``short_help``."""
 
 
 _RUN = "Start or stop a service."
@@ -142,6 +142,7 @@ class LazyGroup(click.Group):
         module, _, name = COMMANDS[cmd_name].location.partition(":")
         command = getattr(import_without_gc(module if "." in module else f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
+        command.short_help = command.short_help or COMMANDS[cmd_name].summary
         return command
 
     def resolve_command(
@@ -176,7 +177,9 @@ class LazyGroup(click.Group):
         except (click.UsageError, ArgumentError) as error:
             from hacore.admin.cli.suggestions import suggest_usage
 
-            problem = error if isinstance(error, click.UsageError) else _to_usage_error(error, ctx.meta.get("command"))
+            problem = (
+                error if isinstance(error, click.UsageError) else click.UsageError(str(error), ctx.meta.get("command"))
+            )
             if isinstance(problem, click.BadOptionUsage) and problem.option_name == "--wait":
                 raise click.UsageError("--wait requires a number of seconds, such as --wait 60") from None
             failed = problem.ctx
@@ -196,17 +199,6 @@ class LazyGroup(click.Group):
                 text = f"{error.filename}: {error.strerror}"
             advice = find_equivalent(ctx.meta["words"])
             raise CliError(f"{text}. Hint: {advice}" if advice else text) from error
-
-
-def _to_usage_error(problem: ArgumentError, ctx: click.Context | None) -> click.UsageError:
-    """Name the option or argument of the command, if the problem is a text that cannot be stored."""
-    from hacore.node.stores.encoding import UnstorableValueError
-
-    if ctx and isinstance(problem, UnstorableValueError) and problem.text:
-        for parameter in ctx.command.params:
-            if ascii(problem.text)[1:-1] in ascii(ctx.params.get(parameter.name or "")):
-                return click.BadParameter(str(problem), ctx, parameter)
-    return click.UsageError(str(problem), ctx)
 
 
 def _find_default_directory() -> Path:

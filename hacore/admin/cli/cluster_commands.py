@@ -54,7 +54,7 @@ Examples:
 """
 
 
-@click.group(invoke_without_command=True, short_help="Show or change the cluster's settings.")
+@click.group(invoke_without_command=True)
 @json_option
 @click.pass_context
 def settings(ctx: click.Context, as_json: bool) -> None:
@@ -65,8 +65,7 @@ def settings(ctx: click.Context, as_json: bool) -> None:
     del current["fencing"]  # it may contain passwords; `hacore fencing` hides them
     rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
     rows += [(f"timing.{name}", format_value(value)) for name, value in current["timing"].items()]
-    note = [] if current["timing"] else ["timing: all defaults; see `hacore timing`"]
-    print_answer(current, [*format_columns(rows), *note], as_json)
+    print_answer(current, format_columns(rows), as_json)
 
 
 @settings.command("set", help=SET_HELP, short_help="Change settings.")
@@ -96,7 +95,7 @@ def _parse_setting(text: str) -> tuple[str, Any]:
 EXIT_INCOMPLETE = 3
 
 
-@click.command(short_help="Stop all services until the next boot, as for a UPS.")
+@click.command()
 @click.option(
     "--timeout",
     "timeout_s",
@@ -107,9 +106,8 @@ EXIT_INCOMPLETE = 3
     help="Wait up to SECONDS, also for the store. The stops continue afterwards.",
 )
 @click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
-@json_option
 @click.pass_context
-def shutdown(ctx: click.Context, timeout_s: float, cancel: bool, as_json: bool) -> None:
+def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
     """Stop all services of the cluster in the reverse of their start order, and wait for that.
 
     No machine is switched off. A disarmed cluster is armed first. The shutdown ends when hacore starts on any node, as
@@ -123,17 +121,14 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool, as_json: bool) 
     Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 not done, but the request may
     be in effect: a service may still run.
     """
-    cluster, problem, began_s = open_cluster(), None, now_s()
+    cluster, began_s = open_cluster(), now_s()
     request = cluster.cancel_shutdown if cancel else cluster.shutdown
     try:
         operation = request(timeout_s=timeout_s)
         operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
-    except (OperationFailedError, WaitTimeoutError) as error:
-        problem = str(error)
+    except (OperationFailedError, WaitTimeoutError) as problem:
         click.echo(f"hacore: {problem}", err=True)
-    if as_json:
-        print_json({"done": problem is None, "problem": problem})
-    ctx.exit(EXIT_INCOMPLETE if problem else 0)
+        ctx.exit(EXIT_INCOMPLETE)
 
 
 FENCING_HELP = """Show or change the fence devices of nodes, fence a node by hand, or confirm that a node is off.
@@ -198,17 +193,12 @@ Example:
 """
 
 
-@click.group(invoke_without_command=True, help=FENCING_HELP, short_help="Show or change fence devices; fence a node.")
-@click.pass_context
-def fencing(ctx: click.Context) -> None:
-    if ctx.invoked_subcommand is None:
-        ctx.invoke(list_)
-
-
-@fencing.command("list", short_help="Show all fence devices.")
+@click.group(invoke_without_command=True, help=FENCING_HELP)
 @json_option
-def list_(as_json: bool) -> None:
-    """Show the fence devices of each node by level. Passwords are hidden."""
+@click.pass_context
+def fencing(ctx: click.Context, as_json: bool) -> None:
+    if ctx.invoked_subcommand is not None:
+        return
     shown = mask_secrets(dump(open_cluster().settings().fencing))
     rows = [
         (node, f"level {number}", device["agent"], format_parameters(device["parameters"]))
@@ -254,24 +244,20 @@ def agents(as_json: bool) -> None:
     help="A parameter that each node reads from FILE.",
 )
 @click.option("--level", type=click.IntRange(1), metavar="N", help="Add the device to an existing level.")
-@dry_run_option
-def add(
-    node: str, agent: str, *, level: int | None, plain: dict[str, str], secret: dict[str, str], dry_run: bool
-) -> None:
+def add(node: str, agent: str, *, level: int | None, plain: dict[str, str], secret: dict[str, str]) -> None:
     secrets = {name: Secret(file) for name, file in secret.items()}
-    added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level, dry_run=dry_run)
-    report_change(added, f"added {agent} for {node}; test it with `hacore fencing test {node}`", dry_run=dry_run)
+    added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level)
+    report(added, summary=f"added {agent} for {node}; test it with `hacore fencing test {node}`")
 
 
 @fencing.command(short_help="Remove devices.")
 @click.argument("node")
 @click.option("--level", type=click.IntRange(1), metavar="N", help="Remove only this level; later levels move up.")
-@dry_run_option
-def remove(node: str, level: int | None, dry_run: bool) -> None:
+def remove(node: str, level: int | None) -> None:
     """Remove all fence devices of NODE, or those of one level."""
-    removed = open_cluster().remove_fence_devices(node, level=level, dry_run=dry_run)
+    removed = open_cluster().remove_fence_devices(node, level=level)
     devices = "the devices" if level is None else f"level {level}"
-    report_change(removed, f"removed {devices} of {node}", dry_run=dry_run)
+    report(removed, summary=f"removed {devices} of {node}")
 
 
 @fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")
@@ -352,7 +338,7 @@ Examples:
 """
 
 
-@click.command(help=TIMING_HELP, short_help="Show timeouts and how long a failover takes.")
+@click.command(help=TIMING_HELP)
 @preset_option
 @timing_option
 @click.option(

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import shlex
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -65,7 +64,7 @@ Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 noth
 """
 
 
-@click.command(help=EXPORT_HELP, short_help="Print the configuration as a file.")
+@click.command(help=EXPORT_HELP)
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
 @click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
 def export(secrets: bool, schema: bool) -> None:
@@ -78,7 +77,7 @@ def export(secrets: bool, schema: bool) -> None:
         click.echo(f"warning: {warning}", err=True)
 
 
-@click.command(help=APPLY_HELP, short_help="Make the configuration agree with a file.")
+@click.command(help=APPLY_HELP)
 @cluster_file_argument
 @dry_run_option
 @click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
@@ -126,7 +125,7 @@ Exit codes: 0 all is translated; 3 something differs; 4 something is refused; 1 
 """
 
 
-@click.command("import", help=IMPORT_HELP, short_help="Translate from Pacemaker or Proxmox VE HA.")
+@click.command("import", help=IMPORT_HELP)
 @click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
 @json_option
 def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
@@ -168,7 +167,7 @@ EDIT_HEADER = f"""\
 """
 
 
-@click.command(help=EDIT_HELP, short_help="Change the configuration in an editor.")
+@click.command(help=EDIT_HELP)
 @click.option(
     "--resume",
     "kept",
@@ -255,7 +254,7 @@ Examples:
 """
 
 
-@click.group(invoke_without_command=True, short_help="Show or change rules for placement and start order.")
+@click.group(invoke_without_command=True)
 @json_option
 @click.pass_context
 def rules(ctx: click.Context, as_json: bool) -> None:
@@ -334,8 +333,6 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     click.echo(f"{verb} {id_}: {_describe(rule)}")
     for line in describe_moves(expected):
         click.echo(line)
-    for line in _format_infeasible(expected.infeasible):
-        click.echo(f"not followed: {line}")
 
 
 def _make_rule(sids: list[str], *, strict: bool, if_possible: bool, timeout_s: float | None, **options: Any) -> Rule:
@@ -372,25 +369,6 @@ def remove(id_: str, dry_run: bool) -> None:
     report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
 
 
-@rules.command(short_help="Show contradictory or impossible rules.")
-@json_option
-@click.pass_context
-def check(ctx: click.Context, as_json: bool) -> None:
-    """Show which rules cannot be followed, and why. The master ignores them and follows the others.
-
-    \b
-    Exit codes: 0 all rules can be followed; 1 some cannot; 2 usage error.
-    """
-    report = open_cluster().rules()
-    lines = _format_infeasible(report.infeasible) or [f"all {len(report.rules)} rules can be followed"]
-    print_answer({"rules": len(report.rules), "infeasible": report.infeasible}, lines, as_json)
-    ctx.exit(1 if report.infeasible else 0)
-
-
-def _format_infeasible(infeasible: Mapping[str, list[str]]) -> list[str]:
-    return format_columns((id_, reason) for id_, reasons in sorted(infeasible.items()) for reason in reasons)
-
-
 HELP = """Show the documents in the store as they are, and repair invalid parts.
 
 hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
@@ -409,7 +387,7 @@ Examples:
 _path_argument = click.argument("path", nargs=-1)
 
 
-@click.group(help=HELP, short_help="Show documents as they are, and repair invalid parts.")
+@click.group(help=HELP)
 def document() -> None:
     pass
 
@@ -463,9 +441,8 @@ def delete(key: str, path: tuple[str, ...]) -> None:
 
 @document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")
 @click.option("--off", multiple=True, metavar="NODE", help="Confirm that this node is switched off; may be repeated.")
-@json_option
 @click.pass_obj
-def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
+def repair_store(directory: Path, off: tuple[str, ...]) -> None:
     """Repair a store on pmxcfs whose files another program has changed, such as the restore of a backup.
 
     Run this on one node, and leave hacore running. The damaged files are saved on this node, and the newest intact
@@ -478,7 +455,4 @@ def repair_store(directory: Path, off: tuple[str, ...], as_json: bool) -> None:
     lines = [
         f"{repair.path}: kept revision {repair.revision}; the damaged files are in {repair.copy}" for repair in repaired
     ]
-    if as_json:
-        print_json([asdict(repair) for repair in repaired])
-    else:
-        click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")
+    click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")

@@ -15,7 +15,7 @@ from hacore.admin.cli.api_calls import open_connection, report, wait_option
 from hacore.admin.cli.completion import complete_node, node_argument, service_argument
 
 
-@click.command(short_help="Move a service to another node, live if possible.")
+@click.command()
 @service_argument
 @click.argument("node", required=False, shell_complete=complete_node)
 @click.option("--cancel", is_flag=True, help="Abort the service's live move, so that it stays on its node.")
@@ -37,7 +37,7 @@ def migrate(sid: str, node: str | None, cancel: bool, wait_s: float | None) -> N
     report(control.cancel_migration(cluster, sid) if node is None else control.migrate(cluster, sid, node), wait_s)
 
 
-@click.command(short_help="Stop a service and start it on another node.")
+@click.command()
 @service_argument
 @node_argument
 @wait_option
@@ -54,7 +54,7 @@ def relocate(sid: str, node: str, wait_s: float | None) -> None:
     report(control.relocate(open_connection(), sid, node), wait_s)
 
 
-@click.group("node-maintenance", short_help="Drain a node for maintenance, and return it to service.")
+@click.group("node-maintenance")
 def node_maintenance() -> None:
     """Drain a node for maintenance: its services move to other nodes, and return afterwards."""
 

@@ -43,7 +43,7 @@ Exit codes: 0 explained; 1 no such event is known, or the store cannot be read.
 """
 
 
-@click.group(help=WHY_HELP, short_help="Explain why a node was fenced or a service moved.")
+@click.group(help=WHY_HELP)
 def why() -> None:
     pass
 
@@ -124,7 +124,7 @@ def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str
     return [*complete_service(ctx, parameter, typed), *complete_node(ctx, parameter, typed)]
 
 
-@click.command(help=HISTORY_HELP, short_help="List decisions, and who changed what.")
+@click.command(help=HISTORY_HELP)
 @click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
 @click.option(
     "--since",

@@ -95,7 +95,7 @@ Examples:
 """
 
 
-@click.command(help=NOTIFY_HELP, short_help="Send notifications by mail, chat or webhook.")
+@click.command(help=NOTIFY_HELP)
 @click.option("--all", "everything", is_flag=True, help="Send every event.")
 @click.option("--test", is_flag=True, help="Send a test message instead of events.")
 @click.pass_obj
@@ -160,7 +160,7 @@ Exit codes: 0 this node may write alone; 1 its replica is outdated, or another n
 """
 
 
-@click.group(help=REPLICA_HELP, short_help="Continue with an outdated replica of replicated data.")
+@click.group(help=REPLICA_HELP)
 def replica() -> None:
     pass
 

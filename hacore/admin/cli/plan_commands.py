@@ -57,7 +57,7 @@ STATE_PHRASES = {
 STARTED_FROM = {"new", "request_start", "stopped", "recovery"}
 
 
-@click.group("plan", help=HELP, short_help="Preview the effect of a change or failure (dry run).")
+@click.group("plan", help=HELP)
 def plan() -> None:
     pass
 
@@ -233,7 +233,7 @@ def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, .
         yield "refused", fields["command"], fields["reason"]
 
 
-@click.command(short_help="Rehearse a failover: run services on each standby.")
+@click.command()
 @click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
 @click.option(
     "--timeout",

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import click
 
-from hacore.admin.cli.options import json_option, needs_extra, yes_option
-from hacore.admin.cli.output import print_answer
+from hacore.admin.cli.options import needs_extra, yes_option
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
 
 RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
@@ -26,16 +25,15 @@ Examples:
 """
 
 
-@click.command(help=RECOVER_HELP, short_help="Continue on this machine after most others are lost.")
+@click.command(help=RECOVER_HELP)
 @yes_option
-@json_option
 @click.pass_obj
-def recover(directory: Path, yes: bool, as_json: bool) -> None:
+def recover(directory: Path, yes: bool) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
     if not yes:
         click.confirm("If another machine is running, services will run twice. Are all others off?", abort=True)
-    print_setup(recover_store(directory, print_step), as_json, "run `hacore join LOGIN --replace` on a new one")
+    print_setup(recover_store(directory, print_step), "run `hacore join LOGIN --replace` on a new one")
 
 
 BACKUP_HELP = """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
@@ -51,16 +49,15 @@ Examples:
 
 @click.command(help=BACKUP_HELP, short_help="Save what is needed to rebuild the cluster.")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@json_option
 @click.pass_obj
-def backup(directory: Path, file: Path, as_json: bool) -> None:
+def backup(directory: Path, file: Path) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.backup import save_backup
     saved = save_backup(directory, file)
     for path in saved.missing_files:
         print_step(f"warning: the backup lacks {path}; save that file yourself, or keep it below {directory}")
     text = f"wrote {file} (nodes: {len(saved.nodes)}, services: {len(saved.services)}); keep a copy outside the cluster"
-    print_answer(saved._asdict(), [text], as_json)
+    click.echo(text)
 
 
 RESTORE_HELP = """Create a new cluster from the backup FILE, with this empty machine as its first node.
@@ -86,11 +83,8 @@ Examples:
 )
 @click.option("--check", is_flag=True, help="Only check the file, and show its date and its nodes.")
 @yes_option
-@json_option
 @click.pass_obj
-def restore(
-    directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool, as_json: bool
-) -> None:
+def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.backup import read_backup, restore_backup
     if not all(address for _, address in nodes):
@@ -98,9 +92,9 @@ def restore(
     saved = read_backup(file)
     text = f"{file} was made on {saved.made_at:%Y-%m-%d %H:%M} UTC, and has the nodes {', '.join(saved.nodes)}"
     if check:
-        print_answer({"made_at": saved.made_at.isoformat(), "nodes": saved.nodes}, [text], as_json)
+        click.echo(text)
         return
     print_step(text)
     if not yes:
         click.confirm("If an old machine is running, services will run twice. Are all off?", abort=True)
-    print_setup(restore_backup(directory, saved, dict(nodes), print_step), as_json)
+    print_setup(restore_backup(directory, saved, dict(nodes), print_step))

@@ -7,14 +7,14 @@ import signal
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import click
 import msgspec
 from msgspec import to_builtins
 
-from hacore.admin.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S, Change
-from hacore.admin.cli.api_calls import open_cluster, wait_option
+from hacore.admin.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
+from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option
 from hacore.admin.cli.output import format_columns, format_value, print_json
@@ -206,7 +206,7 @@ class TypeListingCommand(click.Command):
         self._help = text or ""
 
 
-@click.command("add", cls=TypeListingCommand, help=ADD_HELP, short_help="Put a service under management.")
+@click.command("add", cls=TypeListingCommand, help=ADD_HELP)
 @click.argument("sid", metavar="SERVICE")
 @click.option(
     "--node",
@@ -235,7 +235,7 @@ def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any
     report_change(added, summary, dry_run=dry_run)
 
 
-@click.command("set", help=SET_HELP, short_help="Change a service's configuration or requested state.")
+@click.command("set", help=SET_HELP)
 @service_argument
 @service_options
 @restart_option
@@ -246,23 +246,11 @@ def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
-    changed = open_cluster().change(sid, restart=restart == "now", check=not no_check, dry_run=dry_run, **options)
-    effect = "" if options.keys() == {"state"} else f"; {_explain_effect(changed, sid, restart)}"
-    report_change(changed, f"{sid}: requested state {changed.requested_state}{effect}", dry_run=dry_run)
+    changed = open_cluster().change(sid, restart=restart == "now", skip_search=no_check, dry_run=dry_run, **options)
+    report_change(changed, f"changed {sid}", dry_run=dry_run)
 
 
-def _explain_effect(changed: Change, sid: str, restart: str) -> str:
-    names = ", ".join(changed.start_settings)
-    if not names:
-        return "the change takes effect at once"
-    if not changed.was_running:
-        return f"the change of {names} takes effect when it starts"
-    if restart == "now":
-        return f"it is restarted, so that the change of {names} takes effect"
-    return f"the change of {names} takes effect at its next start; to restart it now, run `hacore restart {sid}`"
-
-
-@click.command(short_help="Take a service out of management.")
+@click.command()
 @service_argument
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
@@ -293,22 +281,14 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
         raise click.UsageError("--stop and --leave-running exclude each other")
     if wait_s is not None and not stop_first:
         raise click.UsageError("--wait requires --stop")
-    if stop_first:
-        left = open_cluster().remove(sid, if_running="stop", timeout_s=wait_s, dry_run=dry_run)
-        result = f"stopped on {left.node}"
-    else:
-        left = open_cluster().remove(sid, if_running="leave" if leave_running else "refuse", dry_run=dry_run)
-        state = left.state or "not managed"
-        result = f"left unchanged on {left.node} ({state})"
-    lines = [f"{sid} is no longer managed; it was {result}"]
-    lines += (f"removed rule {id_}" for id_ in left.removed_rules)
-    lines += (f"removed {sid} from rule {id_}" for id_ in left.changed_rules)
-    if left.state == "started":
-        lines.append(f"if you add it again with other settings, they take effect with `hacore restart {sid}`")
-    report_change(left, "\n".join(lines), dry_run=dry_run)
+    if_running: Literal["stop", "leave", "refuse"] = "stop" if stop_first else "leave" if leave_running else "refuse"
+    removal = open_cluster().remove(sid, if_running=if_running, timeout_s=wait_s, dry_run=dry_run)
+    verbs = {"remove": "removed rule", "change": f"removed {sid} from rule"}
+    rules = [f"{verbs[it.action]} {it.name}" for it in removal.differences if it.section == "rules"]
+    report_change(removal, "\n".join([f"{sid} is no longer managed", *rules]), dry_run=dry_run)
 
 
-@click.command(short_help="Show the configuration of all services.")
+@click.command()
 @click.argument("only", metavar="[SERVICE]", default="", shell_complete=complete_service)
 @json_option
 def config(only: str, as_json: bool) -> None:
@@ -357,12 +337,11 @@ def start(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> 
     report_change(started, f"{_name_subject(sid, member)}: requested state started", wait_s, dry_run=dry_run)
 
 
-@click.command(short_help="Restart a service on its node.")
+@click.command()
 @service_argument
 @member_option
 @wait_option
-@dry_run_option
-def restart(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
+def restart(sid: str, member: str | None, wait_s: float | None) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
@@ -378,8 +357,8 @@ def restart(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -
       hacore restart proc:web --wait 30
       hacore restart group:pbx --member fail2ban
     """
-    restarted = open_cluster().restart(sid, member=member, dry_run=dry_run)
-    report_change(restarted, f"{_name_subject(sid, member)}: restart requested", wait_s, dry_run=dry_run)
+    restarted = open_cluster().restart(sid, member=member)
+    report(restarted, wait_s, f"{_name_subject(sid, member)}: restart requested")
 
 
 @click.command(short_help="Stop a service.")
@@ -429,7 +408,7 @@ Examples:
 """
 
 
-@click.command(help=HELP, short_help="Show the output of a service.")
+@click.command(help=HELP)
 @service_argument
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")

@@ -8,7 +8,6 @@ import socket
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
-from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -27,7 +26,7 @@ from hacore.admin.api.watchdog_checks import (
 )
 from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, print_json, print_warnings
+from hacore.admin.cli.output import format_columns, print_answer, print_warnings
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.core.errors import StoreError
@@ -56,14 +55,13 @@ Examples:
 """
 
 
-@click.command(help=JOIN_HELP, short_help="Make this machine a node or a witness of a cluster.")
+@click.command(help=JOIN_HELP)
 @click.argument("login", required=False)
 @click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore member invite`; - for stdin.")
 @click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
 @click.option("--witness", is_flag=True, help="Run only a member of etcd.")
 @click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
 @yes_option
-@json_option
 @click.pass_obj
 def join(
     directory: Path,
@@ -74,7 +72,6 @@ def join(
     witness: bool,
     replace: bool,
     yes: bool,
-    as_json: bool,
 ) -> None:
     from hacore.admin.machine.template import find_host_name
     from hacore.node.config.machine import load_config
@@ -97,22 +94,20 @@ def join(
         invitation = fetch_invitation(login, name or find_host_name())
     elif replace and not file and (invitation := invite_itself(directory)):
         witness = not load_config(directory).node
-    print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step), as_json)
+    print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step))
 
 
 def print_step(step: str) -> None:
     click.echo(step, err=True)
 
 
-def print_setup(setup: Setup, as_json: bool, next_step: str = "run `hacore join` on the next one") -> None:
-    if not as_json:
-        print_warnings(setup.warnings)
-    lines = [f"{setup.node} is online" if setup.node else "this machine is a witness"]
+def print_setup(setup: Setup, next_step: str = "run `hacore join` on the next one") -> None:
+    print_warnings(setup.warnings)
+    click.echo(f"{setup.node} is online" if setup.node else "this machine is a witness")
     if setup.etcd_members:
-        lines.append(f"etcd runs on {', '.join(setup.etcd_members)}")
+        click.echo(f"etcd runs on {', '.join(setup.etcd_members)}")
     if setup.lacks_machines:
-        lines.append(f"the cluster cannot survive the loss of a machine yet; {next_step}")
-    print_answer(setup._asdict() | {"warnings": [asdict(warning) for warning in setup.warnings]}, lines, as_json)
+        click.echo(f"the cluster cannot survive the loss of a machine yet; {next_step}")
 
 
 MEMBER_HELP = """Add nodes to the running cluster, remove them, or replace their machines.
@@ -127,7 +122,7 @@ Examples:
 """
 
 
-@click.group(help=MEMBER_HELP, short_help="Add nodes to the cluster, or remove them.")
+@click.group(help=MEMBER_HELP)
 def member() -> None:
     pass
 
@@ -194,11 +189,9 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
     click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
 
 
-def print_membership(membership: Membership, as_json: bool = False) -> None:
-    if not as_json:
-        print_warnings(membership.warnings)
-    answer = {"nodes": membership.nodes, "warnings": [asdict(warning) for warning in membership.warnings]}
-    print_answer(answer, [f"cluster nodes: {', '.join(membership.nodes)}"], as_json)
+def print_membership(membership: Membership) -> None:
+    print_warnings(membership.warnings)
+    click.echo(f"cluster nodes: {', '.join(membership.nodes)}")
 
 
 CREATE_HELP = """\
@@ -237,7 +230,7 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
     return nodes
 
 
-@click.command(help=CREATE_HELP, short_help="Create a cluster, with this machine as its first node.")
+@click.command(help=CREATE_HELP)
 @click.option(
     "--node",
     "nodes",
@@ -256,16 +249,9 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
 )
 @preset_option
 @timing_option
-@json_option
 @click.pass_obj
 def create(
-    directory: Path,
-    *,
-    nodes: list[tuple[str, str]],
-    witness: bool,
-    pair_file: Path | None,
-    timing: dict[str, Any],
-    as_json: bool,
+    directory: Path, *, nodes: list[tuple[str, str]], witness: bool, pair_file: Path | None, timing: dict[str, Any]
 ) -> None:
     if witness and pair_file:
         raise click.UsageError("give either --witness or --pair")
@@ -277,9 +263,9 @@ def create(
                 "two machines alone survive no failure; add --witness if a third machine will join as a witness, or "
                 "--pair FILE if each can switch the other off: docs/howto/two-machines.md"
             )
-        print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file), as_json)
+        print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file))
     else:
-        print_membership(create_cluster(directory, [name for name, _ in nodes], timing), as_json)
+        print_membership(create_cluster(directory, [name for name, _ in nodes], timing))
 
 
 INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
@@ -334,7 +320,7 @@ def _is_host(text: str) -> bool:
     return True
 
 
-@click.command(help=INIT_HELP, short_help="Write hacore.toml; make or renew certificates.")
+@click.command(help=INIT_HELP)
 @click.argument("node", metavar="[NAME]", required=False)
 @click.option("--engine", type=click.Choice(ENGINES), default="etcd", show_default=True, help="The store to use.")
 @click.option("--endpoint", "endpoints", multiple=True, metavar="URL", help="URL of an etcd member; repeatable.")
@@ -437,14 +423,13 @@ Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update 
 """
 
 
-@click.command(help=UPDATE_HELP, short_help="Run a package update while services keep running.")
+@click.command(help=UPDATE_HELP)
 @click.argument("node", required=False)
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
 @click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
 @click.option("--via", metavar="PREFIX", help='Command prefix to reach a node, such as "ssh {node}".')
 @click.option("--installed", is_flag=True, help="Restart the daemons with the version that is installed already.")
 @click.option("--clear", is_flag=True, help="Clear the marker that an interrupted update of NODE left behind.")
-@json_option
 @click.pass_obj
 def update(
     directory: Path,
@@ -455,20 +440,15 @@ def update(
     via: str | None,
     installed: bool,
     clear: bool,
-    as_json: bool,
 ) -> None:
     from hacore.admin.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
 
     if rolling and node:  # --rolling takes no NODE, so this is the first word of COMMAND
         command = (node, *command)
-    steps: list[str] = []
-    report = steps.append if as_json else partial(click.echo, err=True)
     if installed:
         if node or rolling or via or clear:
             raise click.UsageError("run `hacore update --installed`")
-        switch_to_installed(directory, report)
-        if as_json:
-            print_json({"steps": steps})
+        switch_to_installed(directory, print_step)
     elif clear:
         if not node or command or rolling or via:
             raise click.UsageError("run `hacore update NODE --clear`")
@@ -478,14 +458,12 @@ def update(
         raise click.UsageError("run `hacore update NODE -- COMMAND...` or `hacore update --rolling -- COMMAND...`")
     elif rolling:
         nodes = update_all_nodes(directory, command, via)
-        print_answer({"nodes": nodes}, [f"updated: {', '.join(nodes)}"], as_json)
+        click.echo(f"updated: {', '.join(nodes)}")
     elif via:
         raise click.UsageError("--via requires --rolling")
     else:
         assert node
-        update_node(directory, node, command, report)
-        if as_json:
-            print_json({"node": node, "steps": steps})
+        update_node(directory, node, command, print_step)
 
 
 WATCHDOG_HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
@@ -527,7 +505,7 @@ Examples:
 """
 
 
-@click.group("watchdog", help=WATCHDOG_HELP, short_help="Show and test this machine's watchdogs.")
+@click.group("watchdog", help=WATCHDOG_HELP)
 def watchdog() -> None:
     pass
 
@@ -588,7 +566,7 @@ def test(directory: Path, *, device: Path | None, timeout_s: int | None, reset: 
         click.confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", abort=True)
     with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
         if reset:
-            run_reset_test(device, seconds, lambda text: click.echo(text, err=True))
+            run_reset_test(device, seconds, print_step)
         seen = asdict(run_feed_test(device, seconds))
     print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()), as_json)
 

@@ -61,7 +61,7 @@ REFRESH_INTERVAL_S = 1.0
 PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested": "restart requested"}
 
 
-@click.command(help=STATUS_HELP, short_help="Show master, nodes, services and warnings.")
+@click.command(help=STATUS_HELP)
 @click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
 @json_option
 @click.pass_obj
@@ -274,7 +274,7 @@ Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 
 """
 
 
-@click.command(help=DOCTOR_HELP, short_help="Check whether this machine is ready to be a node.")
+@click.command(help=DOCTOR_HELP)
 @json_option
 @click.pass_context
 def doctor(ctx: click.Context, as_json: bool) -> None:
@@ -301,7 +301,7 @@ whenever the lock is taken: increase(hacore_lock_token[1h]) counts takeovers, re
 """
 
 
-@click.command(help=METRICS_HELP, short_help="Print or serve metrics for Prometheus.")
+@click.command(help=METRICS_HELP)
 @click.option("--listen", metavar="[ADDRESS:]PORT", help="Serve metrics until Ctrl-C; 0.0.0.0:PORT: on all addresses.")
 @click.pass_obj
 def metrics(directory: Path, listen: str | None) -> None:
@@ -346,7 +346,7 @@ Examples:
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
-@click.command(help=WEB_HELP, short_help="Serve a live status page.")
+@click.command(help=WEB_HELP)
 @click.option("--listen", default="127.0.0.1:9652", show_default=True, metavar="[ADDRESS:]PORT", help="Where to serve.")
 @click.option("--cert", type=FILE, help="Use TLS, with this certificate chain (PEM).")
 @click.option("--key", type=FILE, help="The private key, unless --cert contains it.")

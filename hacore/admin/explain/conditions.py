@@ -4,7 +4,8 @@
 ``why waiting``, ``--wait``, ``doctor``, the warnings after a change, the metrics and the status page only filter that
 list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
 
-Some conditions show only on a machine, such as a missing watchdog. They have their codes here, too, and
+The advice for a particular request is in :mod:`hacore.admin.explain.request_conditions`. Some conditions show only
+on a machine, such as a missing watchdog. They have their codes here, too, and
 :mod:`hacore.admin.api.doctor` adds them to the list.
 
 To add a condition, declare its code and yield it from the function of its subject: see "A new warning" in
@@ -14,7 +15,7 @@ CONTRIBUTING.md.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import InitVar, dataclass, field
+from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Self
 
@@ -278,8 +279,6 @@ class WarningCode(StrEnum):
     """`add`, `apply`, `doctor`: other nodes cannot use the service's data, so its recovery fails or loses data."""
     WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
     """`migrate`, `relocate`: the service will move on to a preferred node."""
-    RECOVERED_INSTEAD = auto(), Subject.SERVICE, Severity.ADVICE
-    """`migrate`, `relocate`: the service's node is lost, so the service is recovered on another node."""
     NOT_MONITORED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`: a unit of the service has no process, so only a health check would notice its failure."""
     START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
@@ -381,18 +380,11 @@ class Condition:
     """What is the case, in words that name the subject. ``--wait`` prints each change, so it has no countdown."""
     remedy: str = ""
     """What an operator can do, or what comes next."""
-    refers_to_why: InitVar[bool] = False
-    """Whether the text ends with the advice to run ``hacore why waiting``, which has more details."""
     text: str = field(init=False)
     """The problem and the remedy."""
 
-    def __post_init__(self, refers_to_why: bool) -> None:
-        reference = f"; see `hacore why waiting {self.subject}`" if refers_to_why else ""
-        object.__setattr__(self, "text", self.describe() + reference)
-
-    def describe(self) -> str:
-        """Return the text without a reference to ``hacore why waiting``."""
-        return f"{self.problem}; {self.remedy}" if self.remedy else self.problem
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "text", f"{self.problem}; {self.remedy}" if self.remedy else self.problem)
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name
@@ -440,32 +432,6 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
         if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
     ]
     return general + own
-
-
-def find_request_warnings(
-    view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
-) -> tuple[Condition, ...]:
-    """Return the warnings about services whose configuration was just written.
-
-    ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
-    those whose definition has changed.
-    """
-    is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
-
-    def is_relevant(condition: Condition) -> bool:
-        code = condition.code
-        if code is WarningCode.SHUT_DOWN:
-            return is_start_wanted
-        if code.subject is not Subject.SERVICE or condition.subject not in advice:
-            return False
-        if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
-            return view.resources[condition.subject].state != "disabled"
-        if code is WarningCode.SERVICE_CONFLICT:  # the master's record is about the former definition
-            return condition.subject not in redefined
-        # No master can have processed a service that was just added.
-        return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
-
-    return tuple(filter(is_relevant, find_conditions(view)))
 
 
 def refuse_failures(conditions: Iterable[Condition]) -> list[Condition]:
@@ -527,7 +493,7 @@ def describe_invalid_document(part: InvalidDocument) -> Condition:
 def _check_rules(view: ClusterView) -> Iterator[Condition]:
     for rule, reasons in view.rules.infeasible.items():
         problem = f"rule {rule} is not followed: {reasons[0]}"
-        yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules check`")
+        yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules`")
 
 
 def _check_authority(view: ClusterView) -> Iterator[Condition]:
@@ -873,7 +839,7 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.WAITS_FOR_FENCING, sid, f"{sid} waits for {node} to be fenced")
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         problem = f"{sid} cannot be recovered: no allowed node is online"
-        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem, refers_to_why=True)
+        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem)
     elif is_stopped_for_reboot or (is_start_due and node in manager.awaited_nodes):
         problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
         yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
@@ -901,7 +867,7 @@ def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
         return f"if the LRM does not return, repair {node}, or power it off and {confirm}"
     if not (sid := view.restart_blockers.get(node)):
         return ""
-    return f"that LRM cannot restart while {_describe_error(view, sid, view.services[sid]).describe()}"
+    return f"that LRM cannot restart while {_describe_error(view, sid, view.services[sid]).text}"
 
 
 def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -910,10 +876,10 @@ def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Cond
     if service.requested == "disabled":
         problem = f"{sid} is in error and could not be stopped"
         remedy = f"fix the cause, then run `hacore set {sid} --state stopped` and `hacore set {sid} --state disabled`"
-        return Condition(WarningCode.STOP_FAILED, sid, problem, remedy, refers_to_why=True)
+        return Condition(WarningCode.STOP_FAILED, sid, problem, remedy)
     problem = f"{sid} is in error and not managed"
     remedy = f"fix the cause, then run `hacore set {sid} --state disabled`"
-    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy, refers_to_why=True)
+    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy)
 
 
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -949,7 +915,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif failure:
         remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
         remedy = "; ".join(filter(None, remedies))
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, remedy, refers_to_why=True)
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, remedy)
     elif service.start_order:
         yield Condition(WarningCode.WAITS_FOR_START_ORDER, sid, service.start_order)
     elif (later := service.returns_to) and not service.failed_move:
@@ -1033,7 +999,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     node_state = view.get_node_state(node)
     if node_state == "maintenance" or (node_state == "online" and node in view.manager.maintenance):
         problem = f"the maintenance of {node} waits for {sid} to leave"
-        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, refers_to_why=True)
+        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem)
     if state != "started" and service.last_failure and not service.problem:
         yield Condition(WarningCode.LAST_FAILURE, sid, f"last failure of {sid} on {node}: {service.last_failure}")
 

@@ -43,7 +43,7 @@ def _summarise(view: ClusterView, sid: str) -> str:
         reasons = "; ".join(_abbreviate(obstacles))
         return f"the cluster waits: {reasons}." if reasons else "the cluster waits for nothing."
     if obstacles:
-        return f"{sid} waits: {'; '.join(obstacle.describe() for obstacle in obstacles)}."
+        return f"{sid} waits: {'; '.join(obstacle.text for obstacle in obstacles)}."
     return f"{sid} waits for nothing: {_describe_settled(sid, view.services.get(sid))}."
 
 

@@ -426,7 +426,7 @@ class OperationChecker:
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
-        commands = re.findall(r"`hacore ([^`]*)`", condition.describe())
+        commands = re.findall(r"`hacore ([^`]*)`", condition.text)
         return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
 
     def _run_command(self, *words: str) -> bool:

@@ -1,6 +1,5 @@
 """Orderly shutdowns of real processes. A service reports `down` only if it has received SIGTERM."""
 
-import json
 import os
 import signal
 import sqlite3
@@ -55,7 +54,7 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
     shut_down(cluster, "node1")
     cluster.set_power("node1", "on")
     cluster.wait_for("the node", lambda: cluster.status().nodes["node1"] == "online")
-    assert json.loads(cluster.run_hacore("shutdown", "--json").stdout) == {"done": True, "problem": None}
+    cluster.run_ok("shutdown")
     assert (cluster.running_services(), len(cluster.detector_events("down"))) == ({}, len(before))
     assert "hacore shutdown --cancel" in cluster.run_hacore("status").stdout
     cluster.set_power("node3", "off")

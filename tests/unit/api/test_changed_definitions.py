@@ -57,14 +57,13 @@ def test_change_needs_the_report_of_each_node(
 
 @pytest.mark.usefixtures("reports")
 def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) -> None:
-    changed = api.change(SID, settings=OTHER, comment="new")
+    api.change(SID, settings=OTHER, comment="new")
     assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "comment": "new"}}
     assert cluster.value(ADMITTED)[SID]["config"] == OTHER
-    assert changed.start_settings == ("unit",)
 
 
 def test_reports_on_an_earlier_change_do_not_count(api: Cluster, cluster: FakeCluster, reports: dict[str, str]) -> None:
-    assert api.change(SID, settings=OTHER).warnings == ()
+    assert [it.code for it in api.change(SID, settings=OTHER).warnings] == ["restart_needed"]
     reports.clear()
     with pytest.raises(RefusedError, match="not yet checked on node2, node3"):
         api.change(SID, settings=THIRD)
@@ -130,14 +129,14 @@ def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeC
 @pytest.mark.usefixtures("reports")
 def test_offline_node_is_named(api: Cluster, cluster: FakeCluster) -> None:
     cluster.run_round({}, frozenset(NODES[:2]))
-    (warning,) = api.change(SID, settings=OTHER).warnings
+    _, warning = api.change(SID, settings=OTHER).warnings
     assert (warning.code, "not checked: node3" in warning.text) == ("nodes_unchecked", True)
     assert cluster.value(RESOURCES) == NEW
 
 
 def test_change_that_keeps_the_unit_needs_no_reports(api: Cluster, reports: dict[str, str]) -> None:
     reports.clear()
-    assert api.change(SID, settings={"unit": "web.service"}).start_settings == ("unit",)
+    assert api.change(SID, settings={"unit": "web.service"}).is_changed
 
 
 def test_proposal_is_hidden_in_traces() -> None:
@@ -152,6 +151,6 @@ def test_definition_that_is_stored_but_held_back_is_awaited_too(
     with pytest.raises(RefusedError, match="already runs on node3"):
         api.change(SID, settings=OTHER)
     api.change(SID, comment="needs no admission")
-    api.change(SID, settings=OTHER, check=False)
+    api.change(SID, settings=OTHER, skip_search=True)
     run_round(cluster, reports)
     assert cluster.value(ADMITTED)[SID]["config"] == OTHER

@@ -9,7 +9,6 @@ import pytest
 
 from hacore import Cluster
 from hacore.admin.api.control import follow
-from hacore.admin.api.goals import Progress
 from hacore.core.documents.schema import Admitted, LrmStatus, Resource, Status
 from hacore.core.errors import RefusedError
 from hacore.core.operations.service import Service
@@ -38,7 +37,7 @@ def test_progress_of_a_file_does_not_decode_documents_per_service(cluster: FakeC
 
 
 def test_wait_pauses_in_proportion_to_its_work_although_the_store_changes(cluster: FakeCluster) -> None:
-    goal = Mock(return_value=Progress("waiting"))
+    goal = Mock(side_effect=lambda _: iter(["waiting"]))
     with (
         Cluster.open(cluster.directory) as api,
         cluster.replace_sleep(lambda: cluster.put("counter", goal.call_count)),

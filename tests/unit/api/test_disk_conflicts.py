@@ -63,7 +63,7 @@ def test_change_to_the_disk_of_a_group_member_is_refused(api: Cluster, tmp_path:
     add_guest(api, tmp_path, "two", NBD.format("one", ""))
     (other := tmp_path / "other").mkdir()
     with pytest.raises(RefusedError, match="libvirt:two and libvirt:one both write to rbd:pool/web"):
-        api.change("libvirt:two", check=False, settings={"file": write_guest(other, "two", RBD)})
+        api.change("libvirt:two", skip_search=True, settings={"file": write_guest(other, "two", RBD)})
 
 
 def test_cluster_file_with_two_writers_is_refused(api: Cluster, tmp_path: Path) -> None:

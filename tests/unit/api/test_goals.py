@@ -1,8 +1,10 @@
 """The progress of a request explains why it has not reached its goal."""
 
+from functools import partial
+
 import pytest
 
-from hacore.admin.api.goals import Progress, move_progress, shutdown_progress, stop_progress
+from hacore.admin.api.goals import Progress, arrive, check_goal, reach_state, stop_all_services
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Resource, ServiceRecord
 from hacore.core.manager.dry_run import with_documents
@@ -16,8 +18,8 @@ def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
-    text = f"proc:web: started on n1 (the move to n2 failed on {node}: no route)"
-    assert move_progress(WEB, "n2")(ClusterView(cluster.snapshot(), 0.0)) == Progress(text, done=False)
+    text = f"proc:web is in state started on n1; the move to n2 failed on {node}: no route"
+    assert check_goal(partial(arrive, WEB, "n2"), ClusterView(cluster.snapshot(), 0.0)) == Progress(text, done=False)
 
 
 def test_move_names_the_health_check_that_it_waits_for() -> None:
@@ -25,7 +27,7 @@ def test_move_names_the_health_check_that_it_waits_for() -> None:
     cluster.add_service(WEB, ServiceRecord("started", "n2", "1"))
     cluster.lrms["n2"].health["1"] = {WHOLE: Health("starting", "refused")}
     snapshot = with_documents(cluster.snapshot(), {agent_lock_key("n2"): Lock("n2").to_document()})
-    assert move_progress(WEB, "n2")(ClusterView(snapshot, 0.0)).text.endswith(
+    assert check_goal(partial(arrive, WEB, "n2"), ClusterView(snapshot, 0.0)).text.endswith(
         "has not passed its health check yet: refused"
     )
 
@@ -34,19 +36,19 @@ def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
-    text = stop_progress(WEB, ClusterView(cluster.snapshot(), 0.0)).text
-    assert "(it may still run)" in text
+    text = check_goal(partial(reach_state, WEB, "stopped"), ClusterView(cluster.snapshot(), 0.0)).text
+    assert "is in error and not managed" in text
     assert text.endswith("on n1: no route")
 
 
 @pytest.mark.parametrize(("node", "done"), [("n2", True), ("n3", False)])
 def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> None:
-    cluster, goal = ClusterState(), move_progress(WEB, "n2")
+    cluster, goal = ClusterState(), partial(arrive, WEB, "n2")
     cluster.add_service(WEB, ServiceRecord("fence", "n1", "1"))
-    assert goal(ClusterView(cluster.snapshot(), 0.0)).done is None
+    assert check_goal(goal, ClusterView(cluster.snapshot(), 0.0)).done is None
     cluster.add_service(WEB, ServiceRecord("stopped", node, "2"))
-    progress = goal(ClusterView(cluster.snapshot(), 0.0))
-    assert (progress.done, "repeat the command" in progress.text) == (done, not done)
+    progress = check_goal(goal, ClusterView(cluster.snapshot(), 0.0))
+    assert (progress.done, "gave way to a recovery" in progress.text) == (done, not done)
 
 
 @pytest.mark.parametrize(
@@ -63,6 +65,6 @@ def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> 
 def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecord, done: bool | None) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, record)
-    assert shutdown_progress(ClusterView(cluster.snapshot(), 0.0)).done is False, "it was cancelled"
+    assert check_goal(stop_all_services, ClusterView(cluster.snapshot(), 0.0)).done is False, "it was cancelled"
     cluster.status.shutdown = True
-    assert shutdown_progress(ClusterView(cluster.snapshot(), 0.0)).done is done
+    assert check_goal(stop_all_services, ClusterView(cluster.snapshot(), 0.0)).done is done

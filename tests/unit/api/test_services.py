@@ -95,8 +95,8 @@ def test_options_are_stored_and_secrets_hidden(api: Cluster, cluster: FakeCluste
 @pytest.mark.parametrize(("state", "expected"), [("started", "started"), ("stopped", "stopped"), ("ignored", None)])
 def test_wait_ends_in_the_requested_state(api: Cluster, cluster: FakeCluster, state: Any, expected: str | None) -> None:
     with cluster.run_master():
-        for request in (lambda: api.add(NEW, "node1", command="x", state=state), lambda: api.change(WEB, state=state)):
-            request().wait(60)
+        api.add(NEW, "node1", command="x", state=state).wait(60)
+        api.change(WEB, state=state).wait(60)
     services = api.status().services
     assert {(services[sid].state, services[sid].running) for sid in (NEW, WEB)} == {(expected, state == "started")}
 
@@ -104,15 +104,14 @@ def test_wait_ends_in_the_requested_state(api: Cluster, cluster: FakeCluster, st
 def test_wait_for_a_change_includes_its_restart(api: Cluster, cluster: FakeCluster) -> None:
     with cluster.run_master():
         change = api.change(WEB, command="exec ./new", stop_timeout_s=3, restart=True)
-    assert (change.start_settings, change.was_running, change.progress().done) == (("command",), True, None)
+    assert (change.restarts, change.progress().done) == ((WEB,), None)
     cluster.put(lrm_key("node1"), {**cluster.value(lrm_key("node1")), "versions": {WEB: 1}})
     assert change.progress().done
 
 
 def test_wait_fails_when_the_service_is_removed(api: Cluster) -> None:
     addition = api.add(NEW, "node1", command="x")
-    removal = api.remove(NEW)
-    assert (removal.node, removal.state) == ("node1", None)
+    api.remove(NEW)
     with pytest.raises(OperationFailedError):
         addition.wait(60)
 
@@ -121,7 +120,7 @@ def test_wait_for_a_file_fails_when_its_definition_is_replaced(api: Cluster, tmp
     file = tmp_path / "cluster.toml"
     file.write_text(f'[services."{WEB}"]\nconfig.command = "exec ./from-the-file"\n')
     applied = api.apply(file)
-    api.change(WEB, command="exec ./other", check=False)
+    api.change(WEB, command="exec ./other", skip_search=True)
     with pytest.raises(OperationFailedError, match="another command has changed"):
         applied.wait(0)
 
@@ -129,7 +128,7 @@ def test_wait_for_a_file_fails_when_its_definition_is_replaced(api: Cluster, tmp
 def test_change_does_not_warn_of_the_conflict_that_it_ends(api: Cluster, cluster: FakeCluster) -> None:
     cluster.put(STATUS, {"held_back": {WEB: "its configuration conflicts with proc:db"}})
     assert "service_conflict" in codes(api.change(WEB, comment="the definition stays"))
-    assert "service_conflict" not in codes(api.change(WEB, command="exec ./other", check=False))
+    assert "service_conflict" not in codes(api.change(WEB, command="exec ./other", skip_search=True))
 
 
 def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) -> None:
@@ -139,8 +138,8 @@ def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) ->
         with pytest.raises(WaitTimeoutError):
             move.wait(0)
         move.wait(60)
-        assert move.progress() == Progress(steps[-1], done=True)
-    assert (steps[0], steps[-1]) == ("queued for the master, node1", "proc:web: started on node2, running")
+        assert move.progress() == Progress("", done=True)
+    assert (steps[0], steps[-1]) == ("queued for the master, node1", "done")
 
 
 def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:
@@ -158,8 +157,8 @@ def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeC
     with cluster.run_master():
         with pytest.raises(RefusedError):
             api.remove(WEB)
-        removal = api.remove(WEB, if_running="stop")
-    assert (removal.node, removal.state) == ("node1", "stopped")
+        api.remove(WEB, if_running="stop")
+    assert (WEB in api.config(), cluster.value(STATUS)["services"][WEB]["state"]) == (False, "stopped")
 
 
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
@@ -224,7 +223,7 @@ def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
     record = {"state": "stopped", "node": "node3", "request_id": "0"}
     cluster.put(RESOURCES, {NEW: resource("node3", "disabled")})
     cluster.put(STATUS, {"nodes": nodes, "services": {NEW: record}})
-    assert codes(api.relocate(NEW, "node2")) == ["recovered_instead"]
+    assert codes(api.relocate(NEW, "node2")) == ["will_not_stay"]
 
 
 def test_settings_without_timing_are_done_at_once(api: Cluster) -> None:

@@ -1,11 +1,12 @@
 """Sizes, priorities and avoided nodes, as operators set them and see their effects."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from hacore.admin.api.goals import evacuation_progress
+from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import LOAD_REPORT
 from hacore.core.documents.schema import RULES
@@ -55,7 +56,7 @@ def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
         assert SHORTAGE in full.run("node-maintenance", "enable", "node1").output
         for _ in range(3):
             full.run_round({}, frozenset(NODES))
-    assert SHORTAGE in evacuation_progress("node1", ClusterView(full.snapshot(), 0.0)).text
+    assert SHORTAGE in check_goal(partial(drain_node, "node1"), ClusterView(full.snapshot(), 0.0)).text
     assert SHORTAGE in list_warnings(full, "no_room")["proc:node1"]
 
 

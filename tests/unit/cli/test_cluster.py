@@ -1,10 +1,10 @@
 """hacore node-maintenance, disarm, arm, settings."""
 
-import json
+from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import disarm_progress, evacuation_progress
+from hacore.admin.api.goals import check_goal, drain_node, release_watchdogs
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.core.protocol.requests import JSON, Document, Snapshot, Unavailable
@@ -61,18 +61,18 @@ def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
         result = populated_cluster.run("node-maintenance", "enable", "node1", "--wait", "10")
         assert result.exit_code == 0, result.output
-        assert result.stderr.splitlines()[-1] == "node1: maintenance, no active services"
+        assert result.stderr.splitlines()[-1] == "done"
         assert populated_cluster.run_json("status")["services"]["proc:web"]["node"] != "node1"
         result = populated_cluster.run("node-maintenance", "disable", "node1", "--wait", "10")
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "node1: online"
+    assert result.stderr.splitlines()[-1] == "done"
 
 
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         for _ in range(2):
             result = cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
-            assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "node3: unknown, no active services")
+            assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "done")
 
 
 @pytest.mark.parametrize(("results", "is_done"), [({}, None), ({"1": "success"}, True)])
@@ -82,24 +82,24 @@ def test_maintenance_waits_for_a_frozen_service_unless_it_was_stopped(
     frozen = {"state": "freeze", "node": "node3", "request_id": "1"}
     cluster.put(STATUS, {"nodes": {"node3": "maintenance"}, "maintenance": ["node3"], "services": {"proc:a": frozen}})
     cluster.put("lrm/node3", {"results": results})
-    assert evacuation_progress("node3", ClusterView(cluster.snapshot(), 0.0)).done is is_done
+    assert check_goal(partial(drain_node, "node3"), ClusterView(cluster.snapshot(), 0.0)).done is is_done
 
 
 def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
     status = Status(services={"proc:a": ServiceRecord("error", "node1", "1")}, disarm=Disarm("freeze", "disarming"))
-    progress = disarm_progress(ClusterView(Snapshot({STATUS: Document(dump(status), 1)}, 1), 0.0))
+    progress = check_goal(release_watchdogs, ClusterView(Snapshot({STATUS: Document(dump(status), 1)}, 1), 0.0))
     assert progress.done is None
-    assert "stay guarded: proc:a" in progress.text
+    assert "proc:a is in error" in progress.text
 
 
 def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
         result = populated_cluster.run("disarm", "--wait", "10")
         assert result.exit_code == 0, result.output
-        assert result.stderr.splitlines()[-1] == "the cluster is disarmed (freeze)"
+        assert result.stderr.splitlines()[-1] == "done"
         result = populated_cluster.run("arm", "--wait", "10")
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "the cluster is armed"
+    assert result.stderr.splitlines()[-1] == "done"
 
 
 # ------------------------------------------------------------------------------------------------------- settings
@@ -199,8 +199,8 @@ def test_settings_usage_errors(cluster: FakeCluster) -> None:
 
 
 def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
-    result = cluster.run("shutdown", "--timeout", "0", "--json")
-    assert (result.exit_code, json.loads(result.stdout)["done"]) == (3, False)
+    result = cluster.run("shutdown", "--timeout", "0")
+    assert result.exit_code == 3
     assert "no master is elected" in result.stderr
     assert cluster.queued_commands() == ["shutdown-cluster"]
 

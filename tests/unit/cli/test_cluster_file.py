@@ -253,7 +253,7 @@ OTHER_ERRORS = {
     "": "is empty",
     "[a": "is not valid TOML",
     "[settings]\ntiming.outage_s = inf": "settings.timing: value: Out of range",
-    "[settings]\ntiming.outage_s = -5": "settings.timing.outage_s: ",
+    "[settings]\ntiming.outage_s = -5": "settings.timing: outage_s is -5",
     "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
     WEB + "config.directry = '/'": "services.\"proc:web\".config: proc:web: unknown key 'directry'",
     WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node',

@@ -107,21 +107,17 @@ def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeClus
 
 
 @pytest.mark.parametrize(
-    ("words", "option"),
+    "words",
     [
-        (["add", "proc:x", "--node", "node1", "--command", "M\udcfcller"], "--command"),
-        (["add", "proc:x", "--node", "node1", "--command", "x", "--comment", "M\udcfcller"], "--comment"),
-        (["add", "proc:x", "--node", "node1", "--command", "x", "--set", "environment.A=M\udcfcller"], "--set"),
-        (["rules", "add", "M\udcfcller", "proc:a", "proc:b", "--apart"], "ID"),
+        ["add", "proc:x", "--node", "node1", "--command", "M\udcfcller"],
+        ["add", "proc:x", "--node", "node1", "--command", "x", "--comment", "M\udcfcller"],
+        ["add", "proc:x", "--node", "node1", "--command", "x", "--set", "environment.A=M\udcfcller"],
+        ["rules", "add", "M\udcfcller", "proc:a", "proc:b", "--apart"],
     ],
-    ids=lambda it: it if isinstance(it, str) else it[0],
 )
-def test_text_that_cannot_be_stored_is_refused_with_its_option(
-    cluster: FakeCluster, words: list[str], option: str
-) -> None:
+def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, words: list[str]) -> None:
     before = cluster.snapshot()
     error = cluster.run_usage_error(*words)
-    assert option in error
     assert "is not UTF-8 text" in error
     assert cluster.snapshot() == before
 
@@ -135,7 +131,7 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
         "config",
         "config --json",
         "fencing",
-        "fencing list --json",
+        "fencing --json",
         "settings",
         "settings --json",
         "status --json",

@@ -27,7 +27,6 @@ COMMANDS = (
     ("rules",),
     ("rules", "add", "x", "proc:x", "--on", "node1"),
     ("rules", "remove", "x"),
-    ("rules", "check"),
     ("add", "proc:x", "--node", "node1", "--command", "x"),
     ("set", "proc:x", "--state", "stopped"),
     ("remove", "proc:x"),

@@ -52,7 +52,7 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
         "node1": [[bmc], both],
         "node2": [[{"agent": "fence_pdu", "parameters": {"port": "a=b"}}]],
     }
-    assert cluster.run_json("fencing", "list") == stored_devices(cluster)
+    assert cluster.run_json("fencing") == stored_devices(cluster)
     assert [" ".join(line.split()) for line in cluster.run_ok("fencing").splitlines()] == [
         "node1 level 1 fence_bmc ip=10.0.0.11 lanplus=1 password=file:/etc/hacore/bmc",
         "node1 level 2 fence_pdu ip=10.0.0.9",

@@ -21,7 +21,8 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     assert "member proc:app 2 of 2 in group:shop was unknown unexpected exits: 2" in shown
     assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
-    assert "at once" in cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
+    cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
+    assert "version" not in cluster.value(RESOURCES)["group:shop"], "it needs no restart"
     assert "--set app=" in cluster.run_refused("set", "group:shop", "--members", "unit:redis")
     cluster.run_ok("set", "group:shop", "--members", "unit:redis", "--set", "app=")
     assert cluster.value(RESOURCES)["group:shop"]["config"].keys() == {"members", "redis"}
@@ -53,7 +54,6 @@ def test_requests_for_one_member(cluster: FakeCluster) -> None:
         assert f"run `hacore {verb} group:shop`" in cluster.run_refused(verb, "group:shop", "--member", "a")
     for verb in ("stop", "start", "restart"):
         assert "has no member ''" in cluster.run_refused(verb, "group:shop", "--member", "")
-    assert "group:shop/c" in cluster.run_ok("restart", "group:shop", "--member", "c", "--dry-run")
     cluster.run_ok("stop", "group:shop", "--member", "unit:b")
     for verb in ("start", "restart"):
         assert "`hacore start group:shop --member b`" in cluster.run_refused(verb, "group:shop", "--member", "c")
@@ -68,10 +68,8 @@ def test_previews_name_all_that_goes_down_with_a_member(cluster: FakeCluster, tm
     cluster.run_ok("rules", "add", "needs", "unit:app", "--requires", "group:shop")
     with cluster.run_master():
         cluster.run_ok("start", "unit:app", "--wait", "9")
-    for verb in ("stop", "restart"):
-        assert "unit:app" in cluster.run_ok(verb, "group:shop", "--member", "b", "--dry-run")
-        assert "unit:app" not in cluster.run_ok(verb, "group:shop", "--member", "c", "--dry-run")
-    assert "group:shop/c" in cluster.run_ok("restart", "group:shop", "--member", "b", "--dry-run")
+    assert "unit:app" in cluster.run_ok("stop", "group:shop", "--member", "b", "--dry-run")
+    assert "unit:app" not in cluster.run_ok("stop", "group:shop", "--member", "c", "--dry-run")
     cluster.run_ok("stop", "group:shop", "--member", "b")
     (file := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
     assert "1 of 2 started services survive" in cluster.run("plan", "failures", str(file)).stdout

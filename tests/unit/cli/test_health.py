@@ -13,7 +13,8 @@ ADD_GROUP = ("add", "group:new", "--node", "node1", "--members", "unit:db,unit:a
 
 def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) -> None:
     cluster.run_ok(*ADD, "--health-cmd", "true", "--health-retries", "5")
-    assert "takes effect at once" in cluster.run_ok("set", "proc:new", "--health-tcp", "[::1]:80")
+    cluster.run_ok("set", "proc:new", "--health-tcp", "[::1]:80")
+    assert "version" not in cluster.value(RESOURCES)["proc:new"], "it needs no restart"
     assert cluster.value(RESOURCES)["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
     cluster.run_ok("set", "proc:new", "--no-healthcheck")
     assert cluster.value(RESOURCES)["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}

@@ -1,4 +1,4 @@
-"""hacore rules, rules add, rules remove, rules check."""
+"""hacore rules, rules add and rules remove."""
 
 import json
 from pathlib import Path
@@ -71,8 +71,7 @@ def test_rule_that_would_switch_off_another_is_refused(
 
 def test_existing_contradiction_blocks_no_other_change(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR, "apart": APART})
-    output = cluster.run_ok("rules", "add", "other", "proc:x", "--on", "node1")
-    assert output.count("not followed") == 2
+    cluster.run_ok("rules", "add", "other", "proc:x", "--on", "node1")
     cluster.run_ok("rules", "remove", "apart")
 
 
@@ -123,19 +122,10 @@ def test_removing_an_unknown_rule_is_refused(cluster: FakeCluster) -> None:
 # ----------------------------------------------------------------------------------------------------------- check
 
 
-def run_check(cluster: FakeCluster, *words: str) -> tuple[int, str]:
-    result = cluster.run("rules", "check", *words)
-    assert result.stderr == ""
-    return result.exit_code, result.stdout
-
-
-def test_check_reports_infeasible_rules(cluster: FakeCluster) -> None:
-    assert run_check(cluster) == (0, "all 0 rules can be followed\n")
+def test_status_reports_infeasible_rules(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR, "away": APART})
     reason = "proc:web and proc:db would be together and apart: pair, away"
-    assert run_check(cluster) == (1, f"away  {reason}\npair  {reason}\n")
-    code, output = run_check(cluster, "--json")
-    assert (code, json.loads(output)) == (1, {"rules": 2, "infeasible": {"away": [reason], "pair": [reason]}})
+    assert cluster.run_json("status")["infeasible_rules"] == {"away": [reason], "pair": [reason]}
 
 
 @pytest.mark.parametrize("command", ["rules remove elsewhere", "remove proc:c --leave-running", "remove proc:c --stop"])

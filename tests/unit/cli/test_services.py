@@ -143,7 +143,7 @@ def test_add_needs_a_node(cluster: FakeCluster) -> None:
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
-    assert cluster.run_ok("set", "proc:a", "--state", "disabled") == "proc:a: requested state disabled\n"
+    assert cluster.run_ok("set", "proc:a", "--state", "disabled") == "changed proc:a\n"
     cluster.run_ok("set", "proc:a", "--command", "exec ./b", "--stop-timeout", "7", "--no-failback")
     assert cluster.value(RESOURCES)["proc:a"] == {
         "version": 1,
@@ -183,7 +183,7 @@ def test_set_without_options_is_a_usage_error(populated_cluster: FakeCluster) ->
 
 
 def test_remove_takes_one_service_out(populated_cluster: FakeCluster) -> None:
-    assert "left unchanged on node1 (not managed)" in populated_cluster.run_ok("remove", "proc:web")
+    assert "proc:web is no longer managed" in populated_cluster.run_ok("remove", "proc:web")
     assert sorted(populated_cluster.value(RESOURCES)) == ["proc:db", "proc:old", "proc:own"]
     assert "there is no service proc:web" in populated_cluster.run_refused("remove", "proc:web")
 
@@ -198,7 +198,7 @@ def test_remove_of_a_running_service_needs_an_option(populated_cluster: FakeClus
     output = populated_cluster.run_refused("remove", "proc:web")
     assert "`hacore remove proc:web --stop`" in output
     assert "--leave-running" in output
-    assert f"on node1 ({state})" in populated_cluster.run_ok("remove", "proc:web", "--leave-running")
+    populated_cluster.run_ok("remove", "proc:web", "--leave-running")
 
 
 def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeCluster) -> None:
@@ -217,7 +217,7 @@ def test_remove_stops_a_service_first(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
         result = populated_cluster.run("remove", "proc:web", "--stop")
         assert result.exit_code == 0, result.output
-    assert "proc:web: stopped on node1" in result.stderr
+    assert populated_cluster.value(STATUS)["services"]["proc:web"]["state"] == "stopped"
     assert "proc:web" not in populated_cluster.value(RESOURCES)
 
 
@@ -239,40 +239,39 @@ def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluste
 
 
 @pytest.mark.parametrize(
-    ("words", "effect", "versions"),
+    ("words", "warns", "versions"),
     [
-        (("--state", "started"), "started\n", (0, 0)),
-        (("--max-restart", "3", "--comment", "x", "--restart", "now"), "; the change takes effect at once", (0, 0)),
-        (("--stop-timeout", "5"), "; the change takes effect at once", (0, 0)),
-        (("--command", "exec sleep 1000"), "; the change takes effect at once", (0, 0)),
-        (("--command", "exec ./b"), "; to restart it now, run `hacore restart proc:web`", (1, 0)),
+        (("--state", "started"), False, (0, 0)),
+        (("--max-restart", "3", "--comment", "x", "--restart", "now"), False, (0, 0)),
+        (("--stop-timeout", "5"), False, (0, 0)),
+        (("--command", "exec sleep 1000"), False, (0, 0)),
+        (("--command", "exec ./b"), True, (1, 0)),
         (
             ("--command", "exec ./b", "--restart", "now"),
-            "; it is restarted, so that the change of command takes effect",
+            False,
             (1, 1),
         ),
         (
             ("--set", "directory=/srv", "--command", "x", "--restart", "now"),
-            "; it is restarted, so that the change of command, directory takes effect",
+            False,
             (1, 1),
         ),
     ],
 )
-def test_set_says_when_a_change_takes_effect(
-    populated_cluster: FakeCluster, words: tuple[str, ...], effect: str, versions: tuple[int, int]
+def test_set_warns_if_a_change_waits_for_a_restart(
+    populated_cluster: FakeCluster, words: tuple[str, ...], warns: bool, versions: tuple[int, int]
 ) -> None:
     put_record(populated_cluster, "proc:web", "started", running=True)
-    output = populated_cluster.run_ok("set", "proc:web", *words)
-    assert output.startswith("proc:web: requested state started")
-    assert output.endswith(effect if effect.endswith("\n") else f"{effect}\n")
+    result = populated_cluster.run("set", "proc:web", *words)
+    assert (result.exit_code, "run `hacore restart proc:web`" in result.stderr) == (0, warns)
     new = populated_cluster.value(RESOURCES)["proc:web"]
     assert (new.get("version", 0), new.get("restart_version", 0)) == versions
 
 
-def test_change_of_a_stopped_service_takes_effect_when_it_starts(populated_cluster: FakeCluster) -> None:
+def test_change_of_a_stopped_service_needs_no_restart(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:db", "stopped")
-    output = populated_cluster.run_ok("set", "proc:db", "--command", "exec ./b", "--restart", "now")
-    assert output == "proc:db: requested state stopped; the change of command takes effect when it starts\n"
+    result = populated_cluster.run("set", "proc:db", "--command", "exec ./b")
+    assert (result.exit_code, result.stderr) == (0, "")
 
 
 def test_each_restart_is_a_new_one(populated_cluster: FakeCluster) -> None:
@@ -435,7 +434,7 @@ def test_wait_for_a_move(populated_cluster: FakeCluster, verb: str) -> None:
     with populated_cluster.run_master():
         result = populated_cluster.run(verb, "proc:web", "node2", "--wait", "10")
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "proc:web: started on node2, running"
+    assert result.stderr.splitlines()[-1] == "done"
     assert populated_cluster.value(RESOURCES)["proc:web"]["node"] == "node2"
 
 
@@ -443,14 +442,14 @@ def test_wait_for_a_stopped_service_to_move(populated_cluster: FakeCluster) -> N
     with populated_cluster.run_master():
         result = populated_cluster.run("relocate", "proc:db", "node1", "--wait", "10")
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "proc:db: stopped on node1"
+    assert result.stderr.splitlines()[-1] == "done"
 
 
 def test_wait_for_a_stop(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
         result = populated_cluster.run("stop", "proc:web", "--wait", "10")
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "proc:web: stopped on node1"
+    assert result.stderr.splitlines()[-1] == "done"
     assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "stopped"
 
 
@@ -465,20 +464,20 @@ def test_wait_sees_a_move_fail(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"relocate": "failed"}):
         result = populated_cluster.run("relocate", "proc:web", "node3", "--wait", "10")
     assert result.exit_code == 1
-    assert "started on node1 (" in result.stderr.splitlines()[-1]
+    assert "started on node1; the move to node3 failed" in result.stderr.splitlines()[-1]
 
 
 def test_wait_sees_a_stop_fail(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"request_stop": "stuck"}):
         result = populated_cluster.run("stop", "proc:web", "--wait", "10")
     assert result.exit_code == 1
-    assert "error on node1 (it may still run)" in result.stderr.splitlines()[-1]
+    assert "now in state error" in result.stderr.splitlines()[-1]
 
 
 def test_wait_times_out(populated_cluster: FakeCluster) -> None:
     result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0")
     assert result.exit_code == 1
-    assert "not done after 0 s: queued: no master is elected; the command remains in effect" in result.stderr
+    assert "not done after 0 s: queued: no master is elected; the request remains in effect" in result.stderr
     assert populated_cluster.queued_commands() == ["migrate proc:web node2"]
 
 
@@ -496,7 +495,7 @@ def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> No
     record = {"state": "stopped", "node": "node1", "request_id": "0"}
     cluster.put("resources", {"proc:a": resource("node1", "disabled")})
     cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
-    assert "proc:a is recovered on node2 instead" in cluster.run("relocate", "proc:a", "node3").stderr
+    assert "will not stay on node3, but move to node2" in cluster.run("relocate", "proc:a", "node3").stderr
 
 
 @pytest.mark.parametrize("sid", ["proc:db", "proc:old", "proc:own"])

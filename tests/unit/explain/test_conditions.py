@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,11 +12,12 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api import doctor, metrics, status_reader, store_checks
 from hacore.admin.api.control import Operation
-from hacore.admin.api.goals import request_progress
+from hacore.admin.api.goals import check_goal, reach_state
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find_conditions, find_request_warnings
+from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find_conditions
 from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
@@ -271,7 +273,7 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     status = build_status(view)
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
-    assert request_progress(WEB, ClusterView(view.snapshot, view.time_of_day_s)).done is None
+    assert check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).done is None
     assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB).short
 
 
@@ -307,7 +309,10 @@ def test_all_commands_agree(code: WarningCode) -> None:
 def test_wait_names_the_obstacle(code: WarningCode) -> None:
     view = EXAMPLES[code].build_view()
     condition = next(condition for condition in find_conditions(view) if condition.code is code)
-    assert condition.problem in request_progress(WEB, ClusterView(view.snapshot, view.time_of_day_s)).text
+    assert (
+        condition.problem
+        in check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).text
+    )
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])
@@ -351,14 +356,6 @@ def migrate_from_preferred_node(api: Cluster, cluster: FakeCluster, _: pytest.Mo
     return api.migrate(WEB, "node2")
 
 
-def relocate_from_lost_node(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
-    record = {"state": "stopped", "node": "node3", "request_id": "0", "running": False}
-    config = {"state": "disabled", "node": "node3"}
-    example = Example(config=config, record=record, nodes={"node3": "unknown"}, status={"master": "node1"})
-    cluster.write(**example.build_documents())
-    return api.relocate(WEB, "node2")
-
-
 def add_service_with_local_data(api: Cluster, cluster: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
     (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
     patch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
@@ -386,7 +383,6 @@ def apply_file_with_other_nodes(api: Cluster, cluster: FakeCluster, _: pytest.Mo
 
 REQUESTS: dict[WarningCode, Callable[[Cluster, FakeCluster, pytest.MonkeyPatch], Operation]] = {
     WarningCode.WILL_NOT_STAY: migrate_from_preferred_node,
-    WarningCode.RECOVERED_INSTEAD: relocate_from_lost_node,
     WarningCode.LOCAL_DATA: add_service_with_local_data,
     WarningCode.STORE_UNCHECKED: change_timing_without_corosync,
     WarningCode.NEEDED_FOR_QUORUM: drain_only_etcd_member,

@@ -1,0 +1,100 @@
+"""The conditions that matter for one request: a change, a move, or the maintenance of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from urllib.parse import urlsplit
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.conditions import Condition, Subject, WarningCode, find_conditions
+from hacore.core.documents.schema import PAIR_KEY, settings_of, status_of
+from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.manager.dry_run import Plan
+from hacore.core.protocol.requests import Snapshot
+
+
+def find_request_warnings(
+    view: ClusterView, advice: Mapping[str, Collection[WarningCode]], redefined: Collection[str] = ()
+) -> tuple[Condition, ...]:
+    """Return the warnings about services whose configuration was just written.
+
+    ``advice`` has for each of these services the codes of the advice that matters for the request. ``redefined`` are
+    those whose definition has changed.
+    """
+    is_start_wanted = any(view.resources[sid].state == "started" for sid in advice if sid in view.resources)
+
+    def is_relevant(condition: Condition) -> bool:
+        code = condition.code
+        if code is WarningCode.SHUT_DOWN:
+            return is_start_wanted
+        if code.subject is not Subject.SERVICE or condition.subject not in advice:
+            return False
+        if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
+            return view.resources[condition.subject].state != "disabled"
+        if code is WarningCode.SERVICE_CONFLICT:  # the master's record is about the former definition
+            return condition.subject not in redefined
+        # No master can have processed a service that was just added.
+        return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)
+
+    return tuple(filter(is_relevant, find_conditions(view)))
+
+
+def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Iterator[Condition]:
+    """Yield a warning if a cluster file names other nodes than the cluster has."""
+    if named and {*named} != {*members}:
+        problem = f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}"
+        yield Condition(WarningCode.NODES_DIFFER, "", problem, "change the file, or see `hacore member --help`")
+
+
+def warn_of_doubtful_starts(expected: Plan) -> Iterator[Condition]:
+    """Yield a warning for each service whose new node has reported to lack something, such as its image."""
+    return (Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
+
+
+def warn_of_stranded(expected: Plan) -> Iterator[Condition]:
+    """Yield a warning for each service that would not leave a node in maintenance."""
+    for sid, reason in expected.stranded.items():
+        code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
+        yield Condition(code, sid, f"{sid} {reason}")
+
+
+def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
+    """Yield a warning if the service would move to the node, but not stay there."""
+    arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
+    if arrives and expected.nodes[sid] != node:
+        problem = f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}"
+        remedy = f"if it prefers that node, see `hacore rules`, or run `hacore set {sid} --no-failback`"
+        yield Condition(WarningCode.WILL_NOT_STAY, sid, problem, remedy)
+
+
+def warn_of_quorum(
+    snapshot: Snapshot, health: EtcdHealth, node: str, addresses: Collection[str]
+) -> Iterator[Condition]:
+    """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow.
+
+    A member is on that machine if it has the node's name, or one of its ``addresses``.
+    """
+    own = {it.name for it in health.members if it.name == node or urlsplit(it.url).hostname in addresses}
+    if not health.has_quorum_without(()) or health.has_quorum_without(own):
+        return
+    effect = f"without {node} nothing is recovered"
+    if snapshot[PAIR_KEY].value:
+        cause = _explain_no_takeover(snapshot, health, node)
+    else:
+        down = ", ".join(member.name for member in health.members if member.problem)
+        too_few = f"it has only {len(health.members)} of 3 members"
+        cause = f"its member {down} fails its check from this machine" if down else too_few
+        effect += ", and unless it is shut down in order, all services may be killed"
+    if cause:
+        yield Condition(
+            WarningCode.NEEDED_FOR_QUORUM, node, f"etcd needs {node} for its quorum, because {cause}; {effect}"
+        )
+
+
+def _explain_no_takeover(snapshot: Snapshot, health: EtcdHealth, node: str) -> str:
+    """Return why the other machine of a pair could not take over from ``node``; "" if it could."""
+    if len(health.members) == 1:
+        return "the other machine has no voting member"
+    if not settings_of(snapshot).fencing.get(node):
+        return f"a takeover needs a fence device for {node}"
+    return "there is no takeover while the cluster is disarmed" if status_of(snapshot).disarm else ""
