@@ -101,7 +101,7 @@ def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
         answers = [json.loads(answer) for answer in ask(f"why {question} --json")]
         (short,) = {answer["short"] for answer in answers}
         assert short.startswith(beginning)
-        assert all(f"the trace of {lost}" in str(answer["missing"]) for answer in answers)
+    assert all(f"the records of {lost} itself" in answer for answer in ask(f"why fenced {lost} --json"))
     (history,) = set(ask("history proc:job"))
     assert re.search("root@delta +added proc:job", history)
 
