@@ -2,7 +2,9 @@
 
 import sys
 
-from hacore.node.runtime.programs import import_without_gc, run_program
+from hacore.node.runtime.programs import run_program
 
 if __name__ == "__main__" and not run_program(sys.argv[1:]):
+    from hacore.admin import import_without_gc
+
     import_without_gc("hacore.admin.cli").main()

@@ -13,7 +13,6 @@ from __future__ import annotations
 import fcntl
 import os
 import struct
-from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.errors import RefusedError
@@ -53,39 +52,17 @@ class ProcessLock:
         self.release()
 
 
-def lock_holder_pid(path: Path) -> int | None:
-    """Return the pid of the lock's holder, 0 if that is unknown, None if the lock is free. Raises OSError if the file
-    cannot be read.
+def is_held(path: Path) -> bool:
+    """Whether a process holds the :class:`ProcessLock` in this file. Raises OSError if the file cannot be read.
 
     The check itself holds the lock for a moment. A process that tries to take it just then fails, and should try again.
     """
     try:
-        file = os.open(path, os.O_RDONLY)
-    except FileNotFoundError:
-        return None
-    try:
-        with suppress(BlockingIOError):
+        with path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            return None
-        return _find_holder(file)
-    finally:
-        os.close(file)
-
-
-def _find_holder(file: int) -> int:
-    """Return the pid of the process that has locked the file with flock; 0 if it is not in this pid namespace.
-
-    Lines of /proc/locks end in PID DEVICE:INODE START END (man 5 proc). The device can differ from that of fstat, so it
-    is taken from another lock on the same file, of the kind that does not conflict with flock.
-    """
-    fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    (own,) = [line for line in _read_words(f"/proc/self/fdinfo/{file}") if line[0] == "lock:"]
-    locks = [line for line in _read_words("/proc/locks") if line[1] == "FLOCK" and line[-3] == own[-3]]
-    return int(locks[0][-4]) if locks else 0
-
-
-def _read_words(path: str) -> list[list[str]]:
-    return [line.split() for line in Path(path).read_text().splitlines()]
+    except (FileNotFoundError, BlockingIOError) as problem:
+        return isinstance(problem, BlockingIOError)
+    return False
 
 
 # struct flock on 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid, and padding to the alignment of off_t.

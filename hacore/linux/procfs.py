@@ -23,7 +23,7 @@ from pathlib import Path
 from hacore.linux.clock import now_s
 
 # Python has the calls for pidfds (man 2 pidfd_open; Linux 5.3) only if it was compiled with recent kernel headers.
-# conda-forge's builds of 3.11 to 3.14 lack them, so the system calls are made by their numbers there.
+# conda-forge's builds of 3.11 to 3.14 lack them, so the system calls are made by their numbers.
 _SYS_PIDFD_SEND_SIGNAL = 424  # include/uapi/asm-generic/unistd.h; the same on all architectures but Alpha and MIPS
 _SYS_PIDFD_OPEN = 434
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -31,19 +31,20 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 def open_pidfd(pid: int) -> int:
     """Return a descriptor that becomes readable when the process ends. Raises ProcessLookupError if there is none."""
-    return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call_kernel(_SYS_PIDFD_OPEN, pid, 0)
+    return _call_kernel(_SYS_PIDFD_OPEN, pid, 0)
 
 
 def signal_pidfd(pidfd: int, number: int) -> None:
     """Signal the descriptor's process. Raises ProcessLookupError if it has been reaped, or PermissionError."""
-    if hasattr(signal, "pidfd_send_signal"):
-        signal.pidfd_send_signal(pidfd, number)
-    else:
-        _call_kernel(_SYS_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+    _call_kernel(_SYS_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
 def _call_kernel(*arguments: int) -> int:
-    result: int = _libc.syscall(*map(ctypes.c_long, arguments))
+    return _check(_libc.syscall(*map(ctypes.c_long, arguments)))
+
+
+def _check(result: int) -> int:
+    """Return the result of a function of the C library, or raise its error."""
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
@@ -235,6 +236,14 @@ def read_file(path: str) -> bytes | None:
         return None
 
 
+def read_attribute(path: Path) -> str:
+    """Return the value in a file of /sys; "" after any error, because a device that is being removed has several."""
+    try:
+        return os.fsdecode(path.read_bytes()).strip()
+    except OSError:
+        return ""
+
+
 def read_link(path: str) -> str:
     """Return the target of a link in /proc; "" if its process is gone or this user may not read it."""
     try:
@@ -253,18 +262,12 @@ STEPS_BEFORE_FORCED_KILL = 20
 """After this many steps that still found new processes, the stopped ones are killed although others still run."""
 
 
-def _prctl(option: int, value: int) -> None:
-    if _libc.prctl(option, value, 0, 0, 0) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
 def become_subreaper() -> None:
     """Adopt every orphan among this process's descendants. Survives exec, is not inherited by fork.
 
     The caller must then also reap children that it did not start (man 2 prctl, PR_SET_CHILD_SUBREAPER).
     """
-    _prctl(PR_SET_CHILD_SUBREAPER, 1)
+    _check(_libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 
 
 def die_with_parent(parent: int) -> None:
@@ -273,7 +276,7 @@ def die_with_parent(parent: int) -> None:
     ``parent`` is the pid that the parent read with getpid before it forked. It must have forked in its main thread: the
     kernel watches that thread. Survives exec, but not that of a set-user-id program (man 2 prctl, PR_SET_PDEATHSIG).
     """
-    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    _check(_libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
     if os.getppid() != parent:  # it died before prctl
         os.kill(os.getpid(), signal.SIGKILL)
 

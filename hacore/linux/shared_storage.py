@@ -21,10 +21,9 @@ from typing import NamedTuple
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.file_access import replace_private
-from hacore.linux.procfs import Mount
+from hacore.linux.procfs import Mount, read_attribute
 
 SYSFS = Path("/sys")
-FSTAB = "/etc/fstab"
 HOST_PID_NAMESPACE = "pid:[4026531836]"  # PROC_PID_INIT_INO
 
 _IN_MEMORY = """autofs binder binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs fuse.lxcfs
@@ -48,31 +47,29 @@ class Storage(NamedTuple):
     """Its mount point or device file; "" if this process has none."""
 
 
-class SharedStorage:
-    """Finds the storage of this machine that is not known to be local."""
+def find_shared_storage() -> list[Storage]:
+    """Return what is not known to be local: the file systems of all mount namespaces, then disks. Raises OSError."""
+    own = procfs.read_own_mounts()
+    mounts = [mount for _, table in procfs.read_mount_tables() for mount in table]
+    found: dict[str, Storage] = {}
+    for mount in filter(is_shared, mounts):
+        path = mount.point if mount in own else ""
+        found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
+    return [*found.values(), *_find_detached(mounts), *find_disks(own)]
 
-    def find(self) -> list[Storage]:
-        """Return the writable file systems of all mount namespaces, then the disks. Raises OSError."""
-        own = procfs.read_own_mounts()
-        mounts = [mount for _, table in procfs.read_mount_tables() for mount in table]
-        found: dict[str, Storage] = {}
-        for mount in filter(is_shared, mounts):
-            path = mount.point if mount in own else ""
-            found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
-        return [*found.values(), *self._find_detached(mounts), *find_disks(own)]
 
-    def _find_detached(self, mounts: Sequence[Mount]) -> Iterator[Storage]:
-        """Yield file systems that are unmounted, but that an open file or a pending write keeps alive.
+def _find_detached(mounts: Sequence[Mount]) -> Iterator[Storage]:
+    """Yield file systems that are unmounted, but that an open file or a pending write keeps alive.
 
-        The kernel lists each target of its writeback as MAJOR:MINOR, with major 0 for NFS and FUSE, or as TYPE-NUMBER.
-        """
-        if _is_container():  # it also sees the targets of other containers
-            return
-        examined = LOCAL_FILESYSTEMS | {"mtd"} | {name for mount in mounts for name in (mount.device, mount.filesystem)}
-        for target in (SYSFS / "class/bdi").iterdir():
-            name = target.name.partition("-")[0]
-            if name not in examined and not re.match("[1-9][0-9]*:", name):
-                yield Storage(f"the unmounted file system {target.name}", "")
+    The kernel lists each target of its writeback as MAJOR:MINOR, with major 0 for NFS and FUSE, or as TYPE-NUMBER.
+    """
+    if _is_container():  # it also sees the targets of other containers
+        return
+    examined = LOCAL_FILESYSTEMS | {"mtd"} | {name for mount in mounts for name in (mount.device, mount.filesystem)}
+    for target in (SYSFS / "class/bdi").iterdir():
+        name = target.name.partition("-")[0]
+        if name not in examined and not re.match("[1-9][0-9]*:", name):
+            yield Storage(f"the unmounted file system {target.name}", "")
 
 
 class SeenStorage:
@@ -86,7 +83,7 @@ class SeenStorage:
     def update(self) -> list[str]:
         """Search again, and return the descriptions of all storage seen, the present one first. Raises OSError."""
         with self._lock:
-            present = dict.fromkeys(storage.description for storage in SharedStorage().find())
+            present = dict.fromkeys(storage.description for storage in find_shared_storage())
             self._seen |= present
             saved = self._read()
             self._seen |= saved
@@ -113,15 +110,6 @@ def is_local(path: str) -> bool:
     """Whether the path is on a file system of a local type. Its disk may be shared all the same."""
     mount = procfs.find_mount(path, procfs.read_mounts("self"))
     return mount is not None and mount.filesystem in LOCAL_FILESYSTEMS
-
-
-def find_unmounted(path: str) -> str:
-    """Return a mount point of /etc/fstab that contains the path, but is not mounted; else "". Raises OSError."""
-    lines = (line.split() for line in os.fsdecode(procfs.read_file(FSTAB) or b"").splitlines())
-    points = {Path(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
-    mounted = {Path(mount.point) for mount in procfs.read_mounts("self")}
-    needed = (point for point in points - mounted if point.is_absolute() and Path(path).is_relative_to(point))
-    return min((str(point) for point in needed if point.resolve() not in mounted), default="")
 
 
 def _is_container() -> bool:
@@ -190,12 +178,12 @@ class RawDisk(NamedTuple):
 
     def describe(self) -> str:
         """Return its path as operators know it."""
-        name = _read_if_present(self.directory / "dm/name")
+        name = read_attribute(self.directory / "dm/name")
         return f"/dev/mapper/{name}" if name else self.path
 
     def is_writing(self) -> bool:
         """Whether its driver has a write in flight. A write that is still queued does not count."""
-        writes = _read_if_present(self.directory / "inflight").split()[1:]
+        writes = read_attribute(self.directory / "inflight").split()[1:]
         return writes not in ([], ["0"])
 
 
@@ -213,7 +201,7 @@ def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
     raw = (
         device
         for device in sorted(devices)
-        if _read_if_present(device / "dev") not in mounted and not _is_redundant(device)
+        if read_attribute(device / "dev") not in mounted and not _is_redundant(device)
     )
     return [disk for disk in map(RawDisk, raw) if os.access(disk.path, os.W_OK)]
 
@@ -221,7 +209,7 @@ def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
 def _find_loops(blocks: Path) -> Iterator[Path]:
     """Yield the loop devices that write to a file server or to another device."""
     for attribute in blocks.glob("loop*/loop/backing_file"):
-        file = _read_if_present(attribute)
+        file = read_attribute(attribute)
         if file.startswith("/dev/") or not is_local(file):
             yield attribute.parents[1]
 
@@ -230,15 +218,8 @@ def _is_redundant(device: Path) -> bool:
     """Whether it is a path of a multipath map or a disk of an array, which may hang while the whole works."""
     holders = device.glob("holders/*")
     return any(
-        _read_if_present(holder / "dm/uuid").startswith("mpath-") or (holder / "md").exists() for holder in holders
+        read_attribute(holder / "dm/uuid").startswith("mpath-") or (holder / "md").exists() for holder in holders
     )
-
-
-def _read_if_present(path: Path) -> str:
-    try:
-        return os.fsdecode(path.read_bytes()).strip()
-    except OSError:  # a device that is being removed has several errors
-        return ""
 
 
 _KTHREADD = 2

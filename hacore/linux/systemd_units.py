@@ -1,4 +1,4 @@
-"""Reads the state of units that are no services, and starts and stops those of hacore and its etcd."""
+"""Starts and stops the units of hacore and its etcd."""
 
 from __future__ import annotations
 
@@ -13,18 +13,6 @@ def run_program(*command: str, timeout_s: float | None = None) -> bool:
     with suppress(FileNotFoundError, subprocess.TimeoutExpired):
         return subprocess.run(command, capture_output=True, timeout=timeout_s, check=False).returncode == 0
     return False
-
-
-def has_unit(name: str) -> bool:
-    return run_program("systemctl", "cat", name)
-
-
-def is_active(unit: str) -> bool:
-    return run_program("systemctl", "is-active", unit)
-
-
-def is_enabled(unit: str) -> bool:
-    return run_program("systemctl", "is-enabled", unit)
 
 
 def control_unit(verb: str, unit: str, *options: str) -> None:

@@ -5,20 +5,16 @@ when a task starts:
 
     TaskRunner          any number at a time; each has exactly one result, which the caller collects later
     BackgroundTask      one function, at most once at a time, on demand or at intervals
-    BackgroundWriter    one function after the other, in the order of their submission
 """
 
 from __future__ import annotations
 
 import errno
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Hashable
-from contextlib import suppress
 from functools import wraps
 from math import inf
-from queue import SimpleQueue
 from typing import Generic, ParamSpec, TypeVar
 
 from hacore.linux.clock import now_s
@@ -153,43 +149,6 @@ class BackgroundTask:
         if problems:
             raise problems[0]
         return True
-
-
-MAX_QUEUED = 10_000
-"""Further tasks are dropped: the disk hangs, and the queue must not fill the memory."""
-
-
-class BackgroundWriter:
-    """Runs tasks one after the other in a thread.
-
-    Create it after the process has set its real-time priority, because the thread must inherit that: with a lower
-    priority it could be preempted while it holds the interpreter lock, and the event loop would wait for it.
-    """
-
-    def __init__(self) -> None:
-        self._tasks: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
-        self._thread = Task("background writer", self._run)
-        self._thread.start()
-
-    def submit(self, task: Callable[[], object]) -> None:
-        """Queue a task. Never waits. The task is dropped if the disk hangs, and an OSError that it raises is
-        ignored."""
-        if self._tasks.qsize() < MAX_QUEUED:
-            self._tasks.put(task)
-
-    def print_line(self, line: str) -> None:
-        """Print a line for the operator."""
-        self.submit(lambda: print(line, file=sys.stderr, flush=True))
-
-    def finish(self, timeout_s: float = 1.0) -> None:
-        """Wait up to ``timeout_s`` until all queued tasks are done."""
-        self._tasks.put(None)
-        self._thread.join(timeout_s)
-
-    def _run(self) -> None:
-        while task := self._tasks.get():
-            with suppress(OSError):
-                task()
 
 
 def share_calls(function: Callable[P, A]) -> Callable[P, A]:

@@ -29,7 +29,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
 
@@ -47,47 +47,22 @@ MISSING_ACTIONS = {
 (``fabric_fencing`` in lib/fencing.py.py) have no ``reboot``."""
 
 
-class RefusedAgent(NamedTuple):
-    """Why an agent is refused although its metadata would qualify, and where this can be read."""
-
-    reason: str
-    source: str
-
-
-_AGENTS = "https://github.com/ClusterLabs/fence-agents/blob/v4.12.1/agents"
 REFUSED_AGENTS = {
-    "fence_ack_manual": RefusedAgent(
-        "only records an operator's confirmation, as `hacore fencing confirm` does",
-        f"{_AGENTS}/ack_manual/fence_ack_manual.in",
-    ),
-    "fence_crosslink": RefusedAgent(
-        "reports a node off that does not answer a ping; it may have lost only its network",
-        f"{_AGENTS}/crosslink/fence_crosslink.py",
-    ),
-    "fence_dummy": RefusedAgent("switches nothing: it writes to a file, for tests", f"{_AGENTS}/dummy/fence_dummy.py"),
-    "fence_evacuate": RefusedAgent(
-        "reports the state of OpenStack's compute service, not the power", f"{_AGENTS}/evacuate/fence_evacuate.py"
-    ),
-    "fence_ibmz": RefusedAgent(
-        "reports a partition off when the HMC has lost contact with the machine",
-        "https://www.ibm.com/docs/en/systems-hardware/zsystems/Z16M-A01?topic=object-data-model",
-    ),
-    "fence_legacy": RefusedAgent(
-        "reports the state of the fencing device, not the power of the node",
-        "https://github.com/ClusterLabs/pacemaker/blob/Pacemaker-2.1.5/daemons/fenced/fence_legacy.in",
-    ),
-    "fence_lpar": RefusedAgent(
-        "reports a partition off that runs in the state Error or Migrating", f"{_AGENTS}/lpar/fence_lpar.py"
-    ),
-    "fence_sbd": RefusedAgent(
-        "reports a node off once it has written a message to the disk, even if no sbd on the node reads it",
-        f"{_AGENTS}/sbd/fence_sbd.py",
-    ),
-    "fence_skalar": RefusedAgent(
-        "reports a virtual machine off when its host is offline", f"{_AGENTS}/skalar/fence_skalar.py"
-    ),
+    "fence_ack_manual": "only records an operator's confirmation, as `hacore fencing confirm` does",
+    "fence_crosslink": "reports a node off that does not answer a ping; it may have lost only its network",
+    "fence_dummy": "switches nothing: it writes to a file, for tests",
+    "fence_evacuate": "reports the state of OpenStack's compute service, not the power",
+    # https://www.ibm.com/docs/en/systems-hardware/zsystems/Z16M-A01?topic=object-data-model
+    "fence_ibmz": "reports a partition off when the HMC has lost contact with the machine",
+    # https://github.com/ClusterLabs/pacemaker/blob/Pacemaker-2.1.5/daemons/fenced/fence_legacy.in
+    "fence_legacy": "reports the state of the fencing device, not the power of the node",
+    "fence_lpar": "reports a partition off that runs in the state Error or Migrating",
+    "fence_sbd": "reports a node off once it has written a message to the disk, even if no sbd on the node reads it",
+    "fence_skalar": "reports a virtual machine off when its host is offline",
 }
-"""Agents whose "off" does not mean that the node has no power, although they offer all actions."""
+"""Agents whose "off" does not mean that the node has no power, although they offer all actions, each with the reason.
+
+Source, unless another is named: https://github.com/ClusterLabs/fence-agents/blob/v4.12.1/agents"""
 
 BMC_AGENTS = frozenset(
     f"fence_{name}" for name in ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilan", "ipmilanplus", "redfish")
@@ -304,7 +279,7 @@ def read_metadata(agent: str, until_s: float) -> AgentMetadata:
     program = _find_program(agent)
     for name in (agent, program.resolve().name):
         if name in REFUSED_AGENTS:
-            raise RefusedAgentError(agent, REFUSED_AGENTS[name].reason)
+            raise RefusedAgentError(agent, REFUSED_AGENTS[name])
     stat = program.stat()
     key = (program, stat.st_ctime_ns, stat.st_size)
     if key not in _metadata_cache:

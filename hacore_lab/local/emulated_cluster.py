@@ -34,9 +34,10 @@ from typing import Any, NoReturn, TypeAlias
 
 from hacore.admin.api.node_queries import LocalClusterError
 from hacore.admin.machine.first_documents import create
+from hacore.admin.machine.processes import lock_holder_pid
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_private
-from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.linux.file_locks import AlreadyRunningError, ProcessLock
 from hacore.linux.own_process import own_command
 from hacore.linux.priority import set_realtime_priority
 from hacore.linux.procfs import TreeKill, become_subreaper, die_with_parent, find_descendants, reap

@@ -11,7 +11,7 @@ from importlib import import_module
 from pathlib import Path
 
 from hacore.linux.procfs import read_mounts
-from hacore.linux.shared_storage import SharedStorage, is_shared
+from hacore.linux.shared_storage import find_shared_storage, is_shared
 from tests.support.needs import needs, report_missing
 
 UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -41,6 +41,6 @@ if __name__ == "__main__":
     run_shell("ip link set lo up")
     for mount in filter(is_shared, reversed(read_mounts("self"))):
         subprocess.run(["umount", "--lazy", "--no-canonicalize", mount.point], check=False)
-    if any(storage.path.startswith("/dev/") for storage in SharedStorage().find()):
+    if any(storage.path.startswith("/dev/") for storage in find_shared_storage()):
         sys.exit(SKIPPED)
     getattr(import_module(sys.argv[1]), sys.argv[2]).__wrapped__(**pickle.load(sys.stdin.buffer))

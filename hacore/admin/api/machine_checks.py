@@ -15,11 +15,10 @@ from hacore import __version__
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.admin.explain.conditions import Condition, WarningCode
+from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
 from hacore.core.protocol.durations import Timing
 from hacore.linux.control_group import find_cgroup
-from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.netlink import TcpConnection, abort_connection
-from hacore.linux.systemd_units import is_active, is_enabled
 from hacore.node.config.machine import Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.services.registry import SERVICE_TYPES

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import read
+from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
 from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
@@ -32,7 +33,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavailable
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
-from hacore.linux.file_locks import ProcessLock, lock_holder_pid
+from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
 from hacore.node.config.machine import ConfigError, load_config, open_store, state_path

@@ -13,8 +13,8 @@ import click
 from click.core import ParameterSource
 
 from hacore import __version__
+from hacore.admin import import_without_gc
 from hacore.core.errors import ArgumentError, HacoreError, UpdateIncompleteError
-from hacore.node.runtime.programs import import_without_gc
 
 
 class LazyCommand(NamedTuple):

@@ -152,7 +152,7 @@ def _explain_unusable(cib: Cib, primitive: Primitive, parameters: dict[str, str]
     if primitive.is_disabled or not cib.has_fencing:
         return "it is disabled, so it may never have been tested"
     if agent in fence_agents.REFUSED_AGENTS:
-        return f"{agent} {fence_agents.REFUSED_AGENTS[agent].reason}"
+        return f"{agent} {fence_agents.REFUSED_AGENTS[agent]}"
     if AGENTS_WITHOUT_POWER.fullmatch(agent) or primitive.meta.get("provides") == "unfencing":
         return f"{agent} does not switch the node's power"
     refused = fence_agents.REFUSED_PARAMETERS

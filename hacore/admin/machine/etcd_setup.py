@@ -9,10 +9,11 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from hacore.admin.machine.processes import has_unit, is_active
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import RefusedError, StoreError
 from hacore.core.protocol.requests import Snapshot
-from hacore.linux.systemd_units import has_unit, is_active, run_program
+from hacore.linux.systemd_units import run_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend, read_password
 from hacore.node.runtime.etcd_member import (

@@ -21,8 +21,6 @@ from hacore.node.watchdogs.watchdog_info import (
     LOG_PATH,
     NOT_RESET,
     find_device,
-    read_first_line,
-    read_lines,
 )
 
 DEVICE_CREATORS = {
@@ -40,12 +38,16 @@ def driver_modules(root: Path) -> list[str]:
     modules_dir = root / "lib" / "modules" / os.uname().release
     watchdog_modules = {
         Path(line.partition(":")[0]).name.partition(".")[0].replace("-", "_")
-        for line in read_lines(modules_dir / "modules.dep")
+        for line in procfs.read_attribute(modules_dir / "modules.dep").splitlines()
         if line.startswith("kernel/drivers/watchdog/")
     }
     module_of = DEVICE_CREATORS | {module: module for module in watchdog_modules}
-    device_ids = {read_first_line(path) for path in (root / "sys" / "bus").glob("*/devices/*/modalias")}
-    aliases = [line.split() for line in read_lines(modules_dir / "modules.alias") if line.startswith("alias ")]
+    device_ids = {procfs.read_attribute(path) for path in (root / "sys" / "bus").glob("*/devices/*/modalias")}
+    aliases = [
+        line.split()
+        for line in procfs.read_attribute(modules_dir / "modules.alias").splitlines()
+        if line.startswith("alias ")
+    ]
     matching = {
         module_of[module]
         for _, pattern, module in aliases

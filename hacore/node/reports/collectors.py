@@ -40,13 +40,10 @@ from hacore.linux.file_access import open_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config.machine import has_authority
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.node.reports.softdog_fallback import HARDWARE_MARK, is_hardware_missing
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
 from hacore.node.watchdogs import watchdog_info
-from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, choose_default, is_trusted
-from hacore.node.watchdogs.watchdog_info import (
-    find_watchdogs,
-)
 from hacore.services import ServiceError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
@@ -389,12 +386,3 @@ class AuthorityCollector(Collector[bool]):
 
     def collect(self, _duties: NodeDuties) -> bool:
         return has_authority(self._directory)
-
-
-def is_hardware_missing(root: Path) -> bool:
-    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened."""
-    trusted = [*filter(is_trusted, find_watchdogs(root))]
-    softdog = next((watchdog for watchdog in trusted if watchdog.is_softdog), None)
-    if softdog is None:
-        return False
-    return len(trusted) == 1 or (bool(softdog.active) and choose_default(trusted) != softdog)

@@ -7,6 +7,7 @@ emptied in place, so the service continues at the new end. Lines that are writte
 from __future__ import annotations
 
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +17,15 @@ LOG_CAP_BYTES = 10 * 1024 * 1024
 SPACE_CAP_BYTES = 4 * LOG_CAP_BYTES
 """The most space that a log may take on the disk. A service can reserve space beyond the end of its log (man 2
 fallocate, FALLOC_FL_KEEP_SIZE); some file systems do so themselves, up to a few times the length."""
+LOG_CHECK_INTERVAL_S = 1.0
+LOG_RECHECK_INTERVAL_S = 0.1
+"""After a log was too long: a service that logs endlessly writes hundreds of megabytes per second."""
+
+
+def keep_logs_capped(home: Path) -> None:
+    """Limit the size of the node's logs, forever. It may wait for the disk."""
+    while True:
+        time.sleep(LOG_RECHECK_INTERVAL_S if cap_logs(home) else LOG_CHECK_INTERVAL_S)
 
 
 def cap_logs(home: Path) -> bool:

@@ -68,7 +68,7 @@ class CrmHost(DaemonHost[Crm]):
     def follow_round(self) -> None:
         master = Lock.from_document(self.daemon.mastership.lock).owner
         is_standby = master != self.daemon.node and master in self.daemon.watch.observations.online
-        self.gather_until_s = now_s() + GATHER_S if is_standby and not self.daemon.signals else 0.0
+        self.sleeper.gather_until_s = now_s() + GATHER_S if is_standby and not self.daemon.signals else 0.0
 
 
 class DeviceMonitor:

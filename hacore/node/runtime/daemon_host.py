@@ -1,21 +1,14 @@
-"""What the processes of a CRM and an LRM have in common: the store, the records of events, signals and the main loop.
-
-Signals: SIGHUP requests a restart that leaves services running (package update), SIGTERM a shutdown, SIGUSR1 a shutdown
-that will be followed by a start (reboot).
-"""
+"""What the processes of a CRM and an LRM have in common: the store, the records of events, and the main loop."""
 
 from __future__ import annotations
 
 import os
 import signal
-import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from math import inf
 from pathlib import Path
-from queue import SimpleQueue
 from typing import Generic, TypeVar
 
 from hacore.core.daemons.base import Daemon
@@ -38,35 +31,22 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import die_with_parent
-from hacore.linux.tasks import BackgroundWriter, Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.node.config.machine import load_config, open_store, state_path
 from hacore.node.history.event_types import WARNING
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
+from hacore.node.runtime.daemon_sleep import Sleeper
 from hacore.node.runtime.joining import NodeStore, identify_machine
-from hacore.node.runtime.supervisor import INSTANCE_VARIABLE, REQUEST_VARIABLE, SIGNALS
+from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.recorder import Trace
 from hacore.services.registry import SERVICE_TYPES
 
-TURNS_PER_HEARTBEAT = 4
-"""A turn lasts as long as a call may take, but at most one of this many parts of ``heartbeat_s``."""
-
-
-def time_to_turn_s(daemon: Daemon, now_s: float, time_of_day_s: float) -> float:
-    """Return the time until the daemon's next turn, which is at most ``heartbeat_s``."""
-    heartbeat_s = daemon.timing.heartbeat_s
-    turn_s = min(daemon.call_timeout.choose_s(now_s), heartbeat_s / TURNS_PER_HEARTBEAT)
-    return (daemon.turn * turn_s - time_of_day_s) % heartbeat_s
-
-
 A = TypeVar("A")
 D = TypeVar("D", bound=Daemon)
-
-POLL_INTERVAL_S = 0.05
-"""How often a sleeping daemon checks a store for changes that it does not report."""
 
 
 @contextmanager
@@ -84,43 +64,6 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
         yield timing
 
 
-class SignalInbox:
-    """The requests that signals have brought. ``wake`` is set after each signal."""
-
-    def __init__(self, wake: threading.Event) -> None:
-        self.pending = {os.environ.pop(REQUEST_VARIABLE, "")} - {""}
-        self.delivered = frozenset[str]()
-        """Those that the daemon has received. It may postpone them."""
-        self._wake = wake
-        self._notices = SimpleQueue[None]()
-
-    def deliver(self, _: PendingSignals) -> frozenset[str]:
-        self.delivered = frozenset(self.pending)
-        return self.delivered
-
-    def open(self) -> None:
-        """Handle the signals from now on."""
-        Task("signals", self._forward_notices).start()
-        for number in SIGNALS:
-            signal.signal(number, self._on_signal)
-
-    def close(self) -> None:
-        """Ignore the signals from now on."""
-        # Python restores the default action before it exits. A repeated request would then look like a crash.
-        for number in SIGNALS:
-            signal.signal(number, signal.SIG_IGN)
-
-    def _on_signal(self, number: int, _: object) -> None:
-        # This must not set `wake`: the interrupted code may hold the lock of that event. A SimpleQueue is safe.
-        self.pending.add(SIGNALS[signal.Signals(number)])
-        self._notices.put(None)
-
-    def _forward_notices(self) -> None:
-        while True:
-            self._notices.get()
-            self._wake.set()
-
-
 class DaemonHost(ABC, Generic[D]):
     """Runs a daemon on real devices. A subclass builds the parts that only its daemon needs."""
 
@@ -129,12 +72,9 @@ class DaemonHost(ABC, Generic[D]):
         self.home = state_path(directory, daemon.node)
         self.config = load_config(directory)
         self.instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, daemon.node).instance
-        self.wake = threading.Event()
-        self.current_sleep: Sleep | None = None
-        self.gather_until_s = 0.0
-        """Until then, news does not end the sleep, so that one round handles more of it."""
-        self.signals = SignalInbox(self.wake)
-        self.store = self.connect(self.check_sleep)
+        self.sleeper = Sleeper(daemon, self.config.store, self.has_news)
+        self.wake, self.signals = self.sleeper.wake, self.sleeper.signals
+        self.store = self.connect(self.sleeper.check_news)
         self.store_health = StoreHealth(daemon.timing, self.emit)
         self.background = BackgroundWriter()
         self.notifier = Notifier(self.config.notify, daemon.node, daemon.name)
@@ -183,34 +123,13 @@ class DaemonHost(ABC, Generic[D]):
             self.follow_round()
             if self.store.is_replaced and not self.signals.pending:
                 os.kill(self.init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
-            self._sleep(sleep)
+            self.sleeper.sleep(sleep)
         self.signals.close()
         self.history.finish()
         self.trace.close()
         self.store.close()
         self.notifier.finish()
         self.background.finish()
-
-    def _sleep(self, sleep: Sleep) -> None:
-        self.current_sleep = sleep
-        until_s = sleep.until_s
-        if self.config.store.aligns_rounds:
-            began_s = now_s()
-            until_s = min(until_s, began_s + time_to_turn_s(self.daemon, began_s, time_of_day_s()))
-        poll_interval_s = inf if self.config.store.reports_changes else POLL_INTERVAL_S
-        while (left_s := until_s - now_s()) > 0 and self.signals.pending == self.signals.delivered:
-            if (gathering_s := self.gather_until_s - now_s()) > 0:
-                left_s = min(left_s, gathering_s)
-            self.check_sleep()
-            if self.wake.wait(min(poll_interval_s, left_s)):
-                break
-        self.current_sleep = None
-        self.wake.clear()
-
-    def check_sleep(self) -> None:
-        """Wake the daemon if it sleeps and :meth:`has_news`. Any thread may call this."""
-        if (sleep := self.current_sleep) and now_s() >= self.gather_until_s and self.has_news(sleep):
-            self.wake.set()
 
     def emit(self, event: EmitEvent) -> None:
         """Log and record an event, and notify the operator, without waiting."""

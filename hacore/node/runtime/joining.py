@@ -11,10 +11,9 @@ from __future__ import annotations
 
 import json
 import socket
-import subprocess
 import sys
 from collections.abc import Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
@@ -33,13 +32,10 @@ from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, T
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, TIMING_VARIABLE, read_documents, require_readable_timing
-from hacore.node.config.machine import ConfigError, WatchdogDevice, load_config, load_watchdog, open_store, state_path
+from hacore.node.config.machine import ConfigError, load_config, load_watchdog, open_store, state_path
+from hacore.node.reports.softdog_fallback import provide_watchdog
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 from hacore.node.stores import Store, StoreError
-from hacore.node.watchdogs import watchdog_info
-from hacore.node.watchdogs.watchdog_device import HARDWARE_MARK, is_trusted
-
-MODPROBE_TIMEOUT_S = 10.0
 
 
 def identify_machine(directory: Path, node: str) -> MachineBoot:
@@ -108,20 +104,6 @@ class NodeStore:
 
     def close(self) -> None:
         self._store.close()
-
-
-def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
-    """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
-    if configured.device != "auto":
-        return
-    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]
-    if not trusted:
-        with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
-            subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
-    is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
-    with suppress(OSError):  # a full disk must not prevent the start
-        if not (is_set_up_with_softdog or (home / HARDWARE_MARK).exists()):
-            (home / HARDWARE_MARK).touch(0o600)
 
 
 class JoiningSupervisor(NodeSupervisor):

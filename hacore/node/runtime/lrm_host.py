@@ -66,7 +66,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.peers = LeaseClient(node, self.config)
         replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
         self.workers = Workers(
-            node, home, self.trace, self.emit, self.check_sleep, require_current=replicas.require_current
+            node, home, self.trace, self.emit, self.sleeper.check_news, require_current=replicas.require_current
         )
         killer = self.killer = ServiceKiller(self.workers)
         service_finder = ServiceFinder(self.workers, self.wake)

@@ -2,7 +2,7 @@
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
 CPU or memory (:mod:`hacore.linux.priority`), not for the disk of its trace (:mod:`hacore.node.trace.recorder`), and
-not for the reader of its output (:mod:`hacore.linux.tasks`).
+not for the reader of its output (:mod:`hacore.node.reports.background_writer`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.errors import HacoreError
@@ -26,7 +26,6 @@ from hacore.core.protocol.requests import (
     OpenHardware,
     Receive,
     Reply,
-    Request,
     RowFired,
     SaveDeadlines,
     ShortenTimeout,
@@ -38,28 +37,19 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.priority import protect_process
 from hacore.linux.procfs import die_with_parent
-from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import read_timing
 from hacore.node.config.machine import load_watchdog, state_path
 from hacore.node.history.event_types import ERROR, INFO, WARNING
 from hacore.node.history.reset_record import make_reset_entry, save_entry
+from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
-from hacore.node.runtime.supervisor import wait_until_needed
-from hacore.node.trace.format import is_routine
-from hacore.node.trace.recorder import Trace
+from hacore.node.runtime.spare_process import wait_until_needed
+from hacore.node.trace.recorder import FilteredTrace
 from hacore.node.watchdogs import HardwareWatchdog
 from hacore.node.watchdogs.multiplexer_socket import MultiplexerRecord, WatchdogServer
 
 STACK_BYTES = 512 * 1024
 """The stack of each further thread. Locked memory is resident even if it is never used, and the default is 8 MiB."""
-
-
-class _FilteredTrace(Trace):
-    """Omits routine requests."""
-
-    def write_request(self, request: Request[Any], answer: object) -> None:
-        if not is_routine(request, answer):
-            super().write_request(request, answer)
 
 
 class _Hardware:
@@ -176,7 +166,7 @@ def _serve_clients(
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1):
         signal.signal(number, lambda number, _: stop_signals.append(number))
     mux = WatchdogMux(timing, deadlines)
-    trace = _FilteredTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
+    trace = FilteredTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
     trace.write_start(timing)
 
     handlers: Handlers = {

@@ -10,7 +10,6 @@ During an update or a rollback, the main process of one version starts the daemo
 
 from __future__ import annotations
 
-import gc
 import sys
 from importlib import import_module
 from pathlib import Path
@@ -20,21 +19,6 @@ from hacore.core.errors import HacoreError
 
 PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
 """The modules of this package that the processes run."""
-
-
-def import_without_gc(name: str) -> ModuleType:
-    """Import the main module of a process, and exempt all objects that exist then from garbage collection.
-
-    Classes and functions last until the process ends, so a search for garbage among them only costs time.
-    """
-    if name in sys.modules or not gc.isenabled():
-        return import_module(name)
-    gc.disable()
-    try:
-        return import_module(name)
-    finally:
-        gc.freeze()
-        gc.enable()
 
 
 def load_program(name: str) -> ModuleType:

@@ -21,8 +21,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -31,56 +29,14 @@ from typing import NoReturn
 from hacore import __version__
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
-from hacore.linux.file_locks import ProcessLock, lock_holder_pid
+from hacore.linux.file_locks import ProcessLock, is_held
 from hacore.linux.own_process import SurvivingRecord, own_command
-from hacore.linux.priority import protect_process, raise_priority, set_realtime_priority
+from hacore.linux.priority import raise_priority, set_realtime_priority
 from hacore.linux.procfs import become_subreaper, reap
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import Task
-from hacore.node.reports.service_logs import cap_logs
-
-
-class SpareProcess:
-    """The parent's end of a spare multiplexer: a process that has loaded its program, and waits until it is needed.
-
-    Loading takes half a second, and more on a machine that is short of memory. A killed multiplexer leaves only three
-    quarters of ``hardware_s`` for that. The spare opens nothing and decides nothing until it is activated.
-
-    ``start`` starts the process with the given standard input, and returns its pid.
-    """
-
-    def __init__(self, start: Callable[[int], int]) -> None:
-        read_end, self._pipe = os.pipe()
-        try:
-            self.pid, self.started_s = start(read_end), now_s()
-        except OSError:
-            self.close()
-            raise
-        finally:
-            os.close(read_end)
-
-    def activate(self) -> bool:
-        """Let the process run, and close this end; False if the process has died."""
-        try:
-            return bool(os.write(self._pipe, b"."))
-        except BrokenPipeError:
-            return False
-        finally:
-            self.close()
-
-    def close(self) -> None:
-        """Close this end. A process that was not activated exits."""
-        os.close(self._pipe)
-
-
-def wait_until_needed() -> bool:
-    """In the spare: wait for the activation; False if the parent has closed its end instead."""
-    list(protect_process())  # the multiplexer reports what is not permitted
-    is_needed = bool(os.read(0, 1))
-    with Path(os.devnull).open("rb") as nothing:
-        os.dup2(nothing.fileno(), 0)
-    return is_needed
-
+from hacore.node.reports.service_logs import keep_logs_capped
+from hacore.node.runtime.spare_process import SpareProcess
 
 DAEMONS = ("watchdog", "crm", "lrm")
 """The daemons in the order in which they are started; they are stopped in reverse order."""
@@ -95,9 +51,6 @@ MAX_FINAL_STARTS = 3
 HANDLED_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGHUP, signal.SIGCHLD}
 RESTART_INTERVAL_S = 1.0
 """The shortest time between two starts of a daemon that crashes."""
-LOG_CHECK_INTERVAL_S = 1.0
-LOG_RECHECK_INTERVAL_S = 0.1
-"""After a log was too long: a service that logs endlessly writes hundreds of megabytes per second."""
 HOLD_POLL_INTERVAL_S = 0.2
 """How often to check whether a held daemon may start."""
 
@@ -169,7 +122,7 @@ class NodeSupervisor:
             raise_priority()  # a busy service must not delay the renewal of the lock
         signal.signal(signal.SIGCHLD, lambda *_: None)  # sigtimedwait does not return ignored signals
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the parent may have set it to be ignored
-        Task("service logs", self._cap_service_logs).start()
+        Task("service logs", partial(keep_logs_capped, self.home)).start()  # this process lasts as long as the services
         systemd = SystemdNotifier()  # before any daemon starts, because it removes systemd's variables
         while self._needs_daemons or self.pids:
             self._start_daemons(lock)
@@ -186,12 +139,6 @@ class NodeSupervisor:
     def _start_daemons(self, lock: ProcessLock) -> None:
         self._start_due()
         self._start_spare()
-
-    def _cap_service_logs(self) -> None:
-        """Limit the size of the services' logs, forever. It may wait for the disk."""
-        # This process does it, because it runs as long as the services.
-        while True:
-            time.sleep(LOG_RECHECK_INTERVAL_S if cap_logs(self.home) else LOG_CHECK_INTERVAL_S)
 
     def _start_due(self) -> None:
         for daemon in DAEMONS:
@@ -211,7 +158,7 @@ class NodeSupervisor:
         if self.exit_codes.get(daemon) != 0 or self.is_shutting_down:
             return False
         # An update sends the signal before it releases the lock. An LRM that started now would have to restart again.
-        return lock_holder_pid(self.home / f"{daemon}.hold") is not None or signal.SIGUSR2 in signal.sigpending()
+        return is_held(self.home / f"{daemon}.hold") or signal.SIGUSR2 in signal.sigpending()
 
     def _start_spare(self) -> None:
         """Start a spare multiplexer if there is none, but not while it would slow down the start of a daemon."""

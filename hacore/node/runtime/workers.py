@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
@@ -14,7 +14,7 @@ from typing import Any
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker, find_detection_s
-from hacore.core.operations.driver import Part, is_duration, split_config
+from hacore.core.operations.driver import Part
 from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
@@ -23,7 +23,6 @@ from hacore.core.protocol.requests import (
     CollectOutcomes,
     EmitEvent,
     Handlers,
-    Health,
     Job,
     Migrate,
     Outcome,
@@ -38,20 +37,14 @@ from hacore.core.protocol.requests import (
     Stop,
     run_requests,
 )
-from hacore.linux.clock import now_s
 from hacore.linux.tasks import drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
+from hacore.node.reports.worker_progress import GroupProgress, is_hanging
 from hacore.node.trace.recorder import Trace
 from hacore.services import ServiceError, describe_service
 from hacore.services.execution import OperationThread, await_turn, raise_if_cancelled
 from hacore.services.local_host import LocalHost
-from hacore.services.registry import find_driver
-
-MAX_SILENCE_S = 60.0
-"""For how long a worker may neither wait for a command nor pause, in addition to the timeouts of its service."""
-SLOW_START_S = 2.0
-"""The progress of a group is published only if the start of a member takes this long, because that costs a write."""
 
 
 class Workers(LocalHost):
@@ -83,8 +76,7 @@ class Workers(LocalHost):
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
-        self._member_events: dict[str, tuple[EmitEvent, float]] = {}
-        """By group: the last event of a member, and its time, until that is reported or the worker ends."""
+        self._progress = GroupProgress(self._health)
         self._threads: dict[OperationThread, Job] = {}
         self.copy_threads: dict[str, OperationThread] = {}
         """By service: the last search for a second copy, or its stop, unless a worker has followed."""
@@ -103,22 +95,7 @@ class Workers(LocalHost):
 
     def list_hanging(self) -> list[str]:
         """Return the services whose worker is past its deadline."""
-        # The timeouts are added because a plug-in may wait for its commands without any check for a cancellation.
-        late_s = now_s() - MAX_SILENCE_S
-        silent = [(worker, job) for worker, job in self._threads.items() if worker.seen_s < late_s]
-        return [
-            job.sid
-            for worker, job in silent
-            if worker.is_alive() and worker.seen_s + self._sum_timeouts_s(job) < late_s
-        ]
-
-    def _sum_timeouts_s(self, job: Job) -> float:
-        total_s = job.timeout_s or 0.0
-        with suppress(ServiceError):
-            for part in self.list_parts(job.sid, job.config):
-                timeouts = {"stop_timeout_s": find_driver(part.sid).stop_timeout_s, **split_config(part.config)[1]}
-                total_s += sum(filter(is_duration, timeouts.values()))
-        return total_s
+        return [job.sid for worker, job in self._threads.items() if is_hanging(worker, job)]
 
     def follow(self, duties: NodeDuties) -> None:
         """End the moves and health checks that the records no longer call for, and forget former services' timeouts."""
@@ -144,23 +121,7 @@ class Workers(LocalHost):
         return tuple(self._outcomes.copy())
 
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
-        return *self._report_progress(), *drain(self._outcomes)  # the outcome of a job must come last
-
-    def _report_progress(self) -> Iterator[Outcome]:
-        """Yield the members for which slow starts still wait. While a start is undone, all states are unknown."""
-        for job in self.list_jobs():
-            event, at_s = self._member_events.get(job.sid, (None, 0.0))
-            if event is None or job.state != "started" or self.read_clock_s() - at_s < SLOW_START_S:
-                continue
-            self._member_events.pop(job.sid, None)
-            detached = {part: it for part, it in self._health.report(job.sid).items() if it.is_detached}
-            if event.fields["member"] in detached:  # the later members may run
-                continue
-            health = {}
-            if event.event == "member_starting":
-                members = [part.sid for part in self.list_parts(job.sid, job.config)]
-                health = dict.fromkeys(members[members.index(event.fields["member"]) :], Health("waiting"))
-            yield Outcome("", job.sid, EXIT_NOTICE, health=health | detached)
+        return *self._progress.report(self.list_jobs()), *drain(self._outcomes)  # a job's outcome must come last
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
@@ -168,7 +129,7 @@ class Workers(LocalHost):
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
-        self._member_events.pop(job.sid, None)
+        self._progress.forget(job.sid)
         operations = JobOperations(self, self._health, self._silent, job)
         detection_s = 0.0
         try:
@@ -188,7 +149,7 @@ class Workers(LocalHost):
                 outcome = replace(outcome, is_self_reporting=operations.is_self_reporting and not outcome.busy)
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
-        self._member_events.pop(job.sid, None)
+        self._progress.forget(job.sid)
         outcome = replace(outcome, problem=self._problems.pop(job.sid, None))
         outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
         self._wake()
@@ -241,7 +202,6 @@ class Workers(LocalHost):
         self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
     def emit(self, event: EmitEvent) -> None:
-        if event.event in {"member_starting", "member_stopping"}:
-            self._member_events[event.fields["sid"]] = event, self.read_clock_s()
+        self._progress.observe(event)
         self.trace.write_request(event, None)
         self._emit(event)

@@ -1,16 +1,14 @@
 """Calls to an etcd cluster, over the JSON gateway of its members (``/v3/...``, HTTP/1.1).
 
-An etcd member on this machine is asked first. If one fails, the next one is used. Within one call that
-happens only if it is safe: a request that may have been received is sent again only if the caller has marked it as
-idempotent. An etcd member that has failed is asked last, until it has answered a probe in the background quickly.
+If one etcd member fails, the next one is used. Within one call that happens only if it is safe: a request that may have
+been received is sent again only if the caller has marked it as idempotent.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from functools import partial
 from typing import Any
 
@@ -27,11 +25,10 @@ from hacore.node.stores.etcd_connection import (
     TlsFiles,
     as_no_answer,
 )
+from hacore.node.stores.etcd_ranking import EndpointRanking
 
 TRANSACTION_PATH = "/v3/kv/txn"
 UNAUTHENTICATED = 401
-PROBE_INTERVAL_S = 1.0
-PROBE_TIMEOUT_S = 3.0
 LOGIN_TIMEOUT_S = 10.0
 """How long a login may take, in the background."""
 
@@ -82,38 +79,31 @@ class Gateway:
         self.endpoints = [EtcdEndpoint(url) for url in urls]
         self.timeout_s = timeout_s
         self.tls, self._login, self._adaptive = tls, login, adaptive
-        self._token = ""
+        self.token = ""
         self._pools = {endpoint: ConnectionPool(endpoint, tls) for endpoint in self.endpoints}
         self._logins = {endpoint: BackgroundTask(partial(self._log_in, endpoint)) for endpoint in self.endpoints}
-        self._probes = {endpoint: BackgroundTask(partial(self._probe, endpoint, probe)) for endpoint in self.endpoints}
-        self._next_probe_s = now_s() + PROBE_INTERVAL_S  # so a short command connects to one etcd member only
-        self._failed_s = dict.fromkeys(self.endpoints, 0.0)
-        """When each etcd member has last failed; 0 if it has answered since."""
-        self._unproven = set(self.endpoints)
-        """The etcd members that have not answered yet, or not since they failed."""
-
-    def rank_endpoints(self) -> list[EtcdEndpoint]:
-        """Return the etcd members in the order in which they are asked. Those that have failed take turns."""
-        return sorted(self.endpoints, key=lambda endpoint: (self._failed_s[endpoint], not endpoint.is_local))
+        send_probe = partial(self._send_probe, probe)
+        self.ranking = EndpointRanking(self.endpoints, send_probe, timeout_s, adaptive)
 
     def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:
         """Return the answer to ``message``. An ``idempotent`` request may be sent to several etcd members.
 
         Raises NoAnswerError, at the latest when the timeout has passed, or StoreError if the request was rejected.
         """
-        self._start_probes()
+        self.ranking.start_probes()
         began_s, is_answered = now_s(), False
         timeout_s = self._adaptive.choose_s(began_s) if self._adaptive else self.timeout_s
         try:
             answer = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent)
             is_answered = True
         finally:
-            self._record_duration(began_s, is_answered=is_answered)
+            if self._adaptive:
+                self._adaptive.record(began_s, now_s(), is_answered=is_answered)
         return answer
 
     def _ask_in_turn(self, path: str, message: Message, until_s: float, *, idempotent: bool) -> dict[str, Any]:
         """Return the first answer. Each endpoint but the last gets half of the time left, so that all are tried."""
-        endpoints, problem = self.rank_endpoints(), NoAnswerError("timed out", sent=False)
+        endpoints, problem = self.ranking.list_endpoints(), NoAnswerError("timed out", sent=False)
         for endpoint in endpoints:
             began_s = now_s()
             if began_s >= until_s:
@@ -123,11 +113,11 @@ class Gateway:
                 answer = self._ask(endpoint, path, message, share_s, share_s if idempotent else until_s)
             except NoAnswerError as error:
                 problem = error
-                self._mark_failed(endpoint)
+                self.ranking.mark_failed(endpoint)
                 if error.sent and not idempotent:
                     break
             else:
-                self._mark_working(endpoint)
+                self.ranking.mark_working(endpoint)
                 return answer
         raise problem
 
@@ -140,60 +130,13 @@ class Gateway:
                 raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
             return response.read().decode()
 
-    @contextmanager
-    def stream(
-        self, endpoint: EtcdEndpoint, path: str, message: Message, silence_limit_s: float
-    ) -> Iterator[tuple[EtcdConnection, Any]]:
-        """Yield a new connection and an iterator over the messages of its response.
-
-        Raises StoreError, and NoAnswerError: the iterator does after ``silence_limit_s`` without a message.
-        """
-        until_s = now_s() + PROBE_TIMEOUT_S
-        with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self.tls, until_s)) as connection:
-            response = connection.ask(path, message, self._token, until_s)
-            if response.status != http.client.OK:
-                raise _refusal_error(endpoint, response.status, response.read())
-            yield connection, _read_messages(connection, response, silence_limit_s)
-
     def close(self) -> None:
         """Close idle connections. Calls in progress finish first; later ones raise NoAnswerError."""
         for pool in self._pools.values():
             pool.close()
 
-    def _record_duration(self, began_s: float, *, is_answered: bool) -> None:
-        if self._adaptive:
-            self._adaptive.record(began_s, now_s(), is_answered=is_answered)
-
-    def _start_probes(self) -> None:
-        """Probe the unproven endpoints in the background, if that is due."""
-        # Each answered probe leaves a connection, so that a change of the endpoint costs no time.
-        if self._unproven and now_s() >= self._next_probe_s:
-            self._next_probe_s = now_s() + PROBE_INTERVAL_S
-            for endpoint in self._unproven.copy():
-                self._probes[endpoint].start()
-
-    def _probe(self, endpoint: EtcdEndpoint, request: Message) -> None:
-        """Mark the endpoint as working or failed."""
-        # A slow answer counts only if no endpoint works: then the store is slow, and not down.
-        began_s = now_s()
-        try:
-            self._ask(endpoint, TRANSACTION_PATH, request, began_s + PROBE_TIMEOUT_S, began_s + PROBE_TIMEOUT_S)
-        except NoAnswerError:
-            self._mark_failed(endpoint)
-            return
-        if len(self._unproven) == len(self.endpoints):
-            self._record_duration(began_s, is_answered=True)
-        elif self._failed_s[endpoint] and now_s() - began_s > self.timeout_s / 2:
-            return
-        self._mark_working(endpoint)
-
-    def _mark_failed(self, endpoint: EtcdEndpoint) -> None:
-        self._failed_s[endpoint] = now_s()
-        self._unproven.add(endpoint)
-
-    def _mark_working(self, endpoint: EtcdEndpoint) -> None:
-        self._failed_s[endpoint] = 0.0
-        self._unproven.discard(endpoint)
+    def _send_probe(self, probe: Message, endpoint: EtcdEndpoint, until_s: float) -> None:
+        self._ask(endpoint, TRANSACTION_PATH, probe, until_s, until_s)
 
     def _ask(
         self, endpoint: EtcdEndpoint, path: str, message: Message, connect_s: float, until_s: float
@@ -205,7 +148,7 @@ class Gateway:
                 token = self._get_token(endpoint, token, until_s)
                 status, body = self._exchange(connection, path, message, token, until_s)
             if status != http.client.OK:
-                raise _refusal_error(endpoint, status, body)
+                raise refusal_error(endpoint, status, body)
             with as_no_answer(endpoint, sent=True):
                 answer: dict[str, Any] = json.loads(body)
                 return answer
@@ -225,12 +168,12 @@ class Gateway:
         """
         if not self._login:
             return ""
-        if self._token == old_token:
+        if self.token == old_token:
             with as_no_answer(endpoint, sent=False):
                 self._logins[endpoint].finish(until_s)
-        if self._token == old_token:
+        if self.token == old_token:
             raise NoAnswerError(f"{endpoint.url}: the login is still in progress", sent=False)
-        return self._token
+        return self.token
 
     def _log_in(self, endpoint: EtcdEndpoint) -> None:
         assert self._login
@@ -239,13 +182,13 @@ class Gateway:
             with self._pools[endpoint].lend(until_s) as connection, as_no_answer(endpoint, sent=False):
                 status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
                 if status != http.client.OK:
-                    raise _refusal_error(endpoint, status, body)
-                self._token = json.loads(body)["token"]
+                    raise refusal_error(endpoint, status, body)
+                self.token = json.loads(body)["token"]
         except NoAnswerError as problem:  # the caller's own request was not sent
             raise NoAnswerError(str(problem), sent=False) from problem
 
 
-def _refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerError | StoreError:
+def refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswerError | StoreError:
     """Return the exception for a response that reports a failure."""
     try:
         error = json.loads(body)
@@ -264,16 +207,3 @@ def _refusal_error(endpoint: EtcdEndpoint, status: int, body: bytes) -> NoAnswer
     advice = next((advice for part, advice in _ADVICE.items() if part in message), "see etcd's log")
     text = f"etcd at {endpoint.url} reports '{message}'; {advice}"
     return NoAnswerError(text, sent=True) if _NO_SPACE in message else StoreError(text)
-
-
-def _read_messages(
-    connection: EtcdConnection, answer: http.client.HTTPResponse, silence_limit_s: float
-) -> Iterator[dict[str, Any]]:
-    while True:
-        connection.extend_deadline(now_s() + silence_limit_s)
-        with as_no_answer(connection.endpoint, sent=True):
-            line = answer.readline()
-            if not line:
-                return
-            message = json.loads(line)
-        yield message

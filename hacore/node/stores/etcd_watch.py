@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import http.client
+import json
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from itertools import pairwise
 from typing import Any
 
+from hacore.linux.clock import now_s
 from hacore.node.stores import StoreError
 from hacore.node.stores.encoding import prefix_range
-from hacore.node.stores.etcd_connection import EtcdConnection, NoAnswerError
-from hacore.node.stores.etcd_gateway import TRANSACTION_PATH, Gateway
+from hacore.node.stores.etcd_connection import EtcdConnection, NoAnswerError, as_no_answer
+from hacore.node.stores.etcd_gateway import TRANSACTION_PATH, Gateway, refusal_error
+from hacore.node.stores.etcd_ranking import PROBE_TIMEOUT_S
 
 SILENCE_LIMIT_S = 60.0
 """A connection without messages for this long is replaced, because it may have broken unnoticed."""
@@ -47,7 +51,7 @@ class EtcdWatch:
 
     def follow_call(self, *, is_answered: bool) -> None:
         """Reconnect unless the etcd member of the watch has just answered a call."""
-        endpoint = self._gateway.rank_endpoints()[0] if is_answered else None
+        endpoint = self._gateway.ranking.list_endpoints()[0] if is_answered else None
         for watch in (*self._ranges, self._hidden):
             if (connection := watch.connection) and connection.endpoint is not endpoint:
                 watch.connection = None
@@ -114,12 +118,17 @@ class _RangeWatch:
             "range_end": b64encode(self._high).decode(),
             "start_revision": str(self._last_revision + 1),
         }
-        endpoint = self._gateway.rank_endpoints()[0]
-        with self._gateway.stream(endpoint, "/v3/watch", {"create_request": request}, SILENCE_LIMIT_S) as (
-            self.connection,
-            answers,
+        endpoint = self._gateway.ranking.list_endpoints()[0]
+        until_s = now_s() + PROBE_TIMEOUT_S
+        with (
+            as_no_answer(endpoint, sent=True),
+            closing(EtcdConnection(endpoint, self._gateway.tls, until_s)) as connection,
         ):
-            for answer in answers:
+            response = connection.ask("/v3/watch", {"create_request": request}, self._gateway.token, until_s)
+            if response.status != http.client.OK:
+                raise refusal_error(endpoint, response.status, response.read())
+            self.connection = connection
+            for answer in _read_messages(connection, response):
                 if self.closed.is_set() or not self._apply(answer["result"]):
                     return
                 self._on_change()
@@ -142,3 +151,12 @@ class _RangeWatch:
             self._last_revision = max(self._last_revision, revision)
         self._first_revision = self._first_revision or self._last_revision
         return True
+
+
+def _read_messages(connection: EtcdConnection, response: http.client.HTTPResponse) -> Iterator[dict[str, Any]]:
+    """Yield the messages of a stream until it ends. Raises TimeoutError after SILENCE_LIMIT_S without one."""
+    while True:
+        connection.extend_deadline(now_s() + SILENCE_LIMIT_S)
+        if not (line := response.readline()):
+            return
+        yield json.loads(line)

@@ -28,7 +28,7 @@ from hacore.core.protocol.requests import DescribeServices, EmitEvent, FindCopie
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.trace import trace_file
-from hacore.node.trace.format import LineSeries, make_short_line, process_start, request_line
+from hacore.node.trace.format import LineSeries, is_routine, make_short_line, process_start, request_line
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """The size up to which a trace file grows before it is rotated; one older file is kept."""
@@ -201,3 +201,11 @@ class _TraceWriter:
             self._pipe.close()
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(max(0.0, until_s - now_s()))
+
+
+class FilteredTrace(Trace):
+    """Omits routine requests."""
+
+    def write_request(self, request: Request[Any], answer: object) -> None:
+        if not is_routine(request, answer):
+            super().write_request(request, answer)

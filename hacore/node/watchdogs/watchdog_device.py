@@ -320,10 +320,6 @@ def choose_default(watchdogs: list[WatchdogInfo]) -> WatchdogInfo | None:
     return min(watchdogs, key=rank, default=None)
 
 
-HARDWARE_MARK = "expects-hardware-watchdog"
-"""The file in a node's state directory that distinguishes a fallback to softdog from a machine that was set up so."""
-
-
 def open_trusted(path: Path, timeout_s: float) -> LinuxWatchdog:
     """Open and arm a watchdog as :meth:`LinuxWatchdog.open` does. Raises OSError also if it is not trusted."""
     if reason := distrust_reason(describe(path)):

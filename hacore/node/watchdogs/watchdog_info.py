@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from hacore.linux.clock import boot_id
+from hacore.linux.procfs import read_attribute
 
 
 class IdentitySource(StrEnum):
@@ -206,11 +207,11 @@ def describe(path: Path) -> WatchdogInfo:
     sysfs_dir = root / "sys" / "class" / "watchdog" / path.name
 
     def read_number(name: str) -> int | None:
-        value = read_first_line(sysfs_dir / name)
+        value = read_attribute(sysfs_dir / name)
         return int(value) if value.isdecimal() else None
 
-    state, nowayout = read_first_line(sysfs_dir / "state"), read_number("nowayout")
-    identity = read_first_line(sysfs_dir / "identity") or None
+    state, nowayout = read_attribute(sysfs_dir / "state"), read_number("nowayout")
+    identity = read_attribute(sysfs_dir / "identity") or None
     if identity is None and path.name == "watchdog" and (found := _find_module_with_parameters(root)):
         identity, nowayout = found
     driver, driver_link = driver_of(identity), sysfs_dir / "device" / "driver"
@@ -244,7 +245,7 @@ def _find_module_with_parameters(root: Path) -> tuple[str, int] | None:
     """Return the identity and nowayout of the driver behind a /dev/watchdog that sysfs does not describe, if that
     driver shows them among its module's parameters."""
     for identity, driver in DRIVERS.items():
-        nowayout = read_first_line(root / "sys" / "module" / driver.module / "parameters" / "nowayout")
+        nowayout = read_attribute(root / "sys" / "module" / driver.module / "parameters" / "nowayout")
         if driver.shows_facts_in == IdentitySource.MODULE and nowayout:
             return identity, int(nowayout in {"Y", "1"})
     return None
@@ -252,15 +253,3 @@ def _find_module_with_parameters(root: Path) -> tuple[str, int] | None:
 
 def _root(path: Path) -> Path:
     return path.absolute().parent.parent
-
-
-def read_first_line(path: Path) -> str:
-    lines = read_lines(path)
-    return lines[0].strip() if lines else ""
-
-
-def read_lines(path: Path) -> list[str]:
-    try:
-        return path.read_text().splitlines()
-    except OSError:
-        return []

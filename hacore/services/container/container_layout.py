@@ -6,16 +6,22 @@ The answers refuse a start, or warn operators. None of them shows whether a cont
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from hacore.core.operations.driver import NotProvisionedError, ServiceError, as_service_error
-from hacore.linux.shared_storage import find_unmounted, is_local
+from hacore.linux import procfs
+from hacore.linux.shared_storage import is_local
 from hacore.services.container.container_engine import CALL_TIMEOUT_S, Engine
 from hacore.services.execution.helper_process import HelperTimeoutError, run
+
+FSTAB = "/etc/fstab"
+
 
 _NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
 
@@ -130,3 +136,12 @@ def _is_shared_volume(engine: Engine, name: str) -> bool:
     with suppress(ServiceError):
         return engine.call("volume", "inspect", "--format={{.Driver}} {{len .Options}}", name).strip() != "local 0"
     return False
+
+
+def find_unmounted(path: str) -> str:
+    """Return a mount point of /etc/fstab that contains the path, but is not mounted; else "". Raises OSError."""
+    lines = (line.split() for line in os.fsdecode(procfs.read_file(FSTAB) or b"").splitlines())
+    points = {Path(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
+    mounted = {Path(mount.point) for mount in procfs.read_mounts("self")}
+    needed = (point for point in points - mounted if point.is_absolute() and Path(path).is_relative_to(point))
+    return min((str(point) for point in needed if point.resolve() not in mounted), default="")

@@ -14,7 +14,6 @@ that they have seen running in the file ``SID.guest``.
 
 from __future__ import annotations
 
-import re
 import signal
 from collections.abc import Collection
 from contextlib import suppress
@@ -40,10 +39,10 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.protocol.requests import Busy
 from hacore.linux import procfs
-from hacore.linux.clock import boot_id, now_s
+from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.services.execution import is_move_cancelled, wait_until
+from hacore.services.execution import wait_until
 from hacore.services.footprint import Footprint
 from hacore.services.libvirt import guest_advice
 from hacore.services.libvirt.guest import (
@@ -59,58 +58,17 @@ from hacore.services.libvirt.guest import (
     read_definition,
     read_status,
 )
+from hacore.services.libvirt.migration_watch import MigrationWatch, refuse_if_cancelled
 from hacore.services.service_processes import service_file
 from hacore.services.starters import LIBVIRT_DIR
 
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
 REPEAT_INTERVAL_S, POLL_INTERVAL_S = 2.0, 0.02
-QUERIES_PER_STALL = 8
 MIGRATE_OPTIONS = ("--live", "--suspend", "--p2p", "--auto-converge")
 """Without ``--p2p``, libvirt notices a lost target only when TCP does."""
 FAILURE_REASONS = {"ioerror", "watchdog", "panicked", "api error"}
 UNCONTAINED_DEVICES = ("disk[@type='network']", "disk[@type='vhostuser']", "filesystem", "hostdev", "tpm")
-
-
-class _MigrationWatch:
-    """Ends the wait for a migration that is cancelled, or that copies no data for ``stall_timeout_s``."""
-
-    def __init__(self, sid: str, config: Config) -> None:
-        self._sid, self._config = sid, config
-        self._limit_s = LibvirtSettings.get_timeout_s(config, "stall_timeout_s")
-        self._progress_s = self._queried_s = now_s()
-        self._copied_bytes = 0
-        self._prepared_s = now_s() + LibvirtSettings.get_timeout_s(config, "start_timeout_s")
-        """Until when the copy need not have begun, because the target starts its QEMU."""
-        self.has_interrupted = False
-        """Whether the guest was seen paused, or may hang."""
-
-    def check(self) -> None:
-        """Raise :class:`ServiceError` if the migration must be aborted."""
-        self._check_status()
-        if now_s() - self._queried_s < self._limit_s / QUERIES_PER_STALL:
-            return
-        copied_bytes, self._queried_s = self._read_copied_bytes(), now_s()
-        if copied_bytes not in {0, self._copied_bytes}:
-            self._copied_bytes, self._progress_s = copied_bytes, now_s()
-        elif now_s() - self._progress_s >= self._limit_s and (self._copied_bytes or now_s() >= self._prepared_s):
-            self.has_interrupted = True
-            remedy = "check the guest's storage, and the network between the nodes"
-            raise ServiceError(f"{self._sid}: its migration has made no progress for {self._limit_s:g} s; {remedy}")
-
-    def _check_status(self) -> None:
-        status = read_status(self._sid, self._config)
-        self.has_interrupted |= status.state == "paused"
-        if status.job:  # libvirt cannot abort a job that it has not begun yet
-            _refuse_if_cancelled(self._sid)
-
-    def _read_copied_bytes(self) -> int:
-        """Return how much libvirt has sent; 0 if that is unknown, as while QEMU waits for its disk."""
-        name = get_name(self._sid, self._config)
-        with suppress(ServiceError):
-            statistics = call_virsh(self._sid, "domjobinfo", name, "--rawstats", watch=self._check_status)
-            return sum(map(int, re.findall(r"^data_processed\W+(\d+)", statistics, re.MULTILINE)))
-        return 0
 
 
 class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
@@ -266,11 +224,11 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             self._get_note_path(sid).unlink(missing_ok=True)
         except (ServiceError, OSError) as problem:
             raise MoveFailedError(str(problem)) from problem
-        watch = _MigrationWatch(sid, config)
+        watch = MigrationWatch(sid, config)
         try:
             if _is_migrating(sid, config):
                 raise ServiceError(f"{sid}: its migration was interrupted")
-            _refuse_if_cancelled(sid)
+            refuse_if_cancelled(sid)
             timeout_s = LibvirtSettings.get_timeout_s(config, "migrate_timeout_s")
             call_virsh(sid, "migrate", name, uri, *MIGRATE_OPTIONS, timeout_s=timeout_s, watch=watch.check)
         except ServiceError as problem:
@@ -333,11 +291,6 @@ def _identify(sid: str, config: Config) -> str:
 
 def _is_migrating(sid: str, config: Config) -> bool:
     return read_status(sid, config).job == "migration out"
-
-
-def _refuse_if_cancelled(sid: str) -> None:
-    if is_move_cancelled():
-        raise ServiceError(f"{sid}: its migration was cancelled")
 
 
 def _try_virsh(sid: str, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> bool:

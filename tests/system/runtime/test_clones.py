@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux.file_locks import lock_holder_pid
+from hacore.admin.machine.processes import lock_holder_pid
 from hacore_lab.local.demo import TIMING
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import (

@@ -14,6 +14,7 @@ from hacore.core.documents.schema import Resource
 from hacore.core.operations import jobs
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.linux.clock import now_s
+from hacore.node.reports import worker_progress
 from hacore.node.runtime import workers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import ServiceFinder
@@ -288,7 +289,7 @@ def test_validate_all_and_check_level(node: Node) -> None:
 
 
 def test_slow_start_reports_the_members_that_it_waits_for(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workers, "SLOW_START_S", 0.0)
+    monkeypatch.setattr(worker_progress, "SLOW_START_S", 0.0)
     node.write("hang-start-disk", "")
     node.spawn("started")
     wait_until(lambda: "start disk" in node.calls())

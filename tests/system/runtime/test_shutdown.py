@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import lrm_of
-from hacore.linux.file_locks import lock_holder_pid
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
 

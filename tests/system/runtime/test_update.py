@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.store_access import update
+from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import UPDATE, Update, update_of
-from hacore.linux.file_locks import lock_holder_pid
 from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command

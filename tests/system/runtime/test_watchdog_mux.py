@@ -20,14 +20,14 @@ import pytest
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
-from hacore.linux import tasks
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord, own_command
 from hacore.linux.systemd_status import SystemdNotifier
-from hacore.linux.tasks import BackgroundWriter
 from hacore.node.config.directory import TIMING_VARIABLE
 from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.reset_record import get_entry_path
+from hacore.node.reports import background_writer
+from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root
@@ -410,7 +410,7 @@ def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Pat
 def test_background_tasks_run_in_order_and_are_limited(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(tasks, "MAX_QUEUED", 10)
+    monkeypatch.setattr(background_writer, "MAX_QUEUED", 10)
     writer, go = BackgroundWriter(), threading.Event()
     writer.submit(go.wait)
     for number in range(1000):

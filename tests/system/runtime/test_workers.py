@@ -17,7 +17,7 @@ from hacore.core.operations import jobs
 from hacore.core.operations.driver import with_timeouts_of
 from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.linux.process_search import find_process
-from hacore.node.runtime import workers
+from hacore.node.reports import worker_progress
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.services import local_host, split_config
@@ -405,7 +405,7 @@ def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNod
     for sid, name in ((SID, "test:it"), (ADDRESS, "test:address")):
         node.workers.spawn(Spawn(Job("1", sid, "new", {"agent": name, "stop_timeout_s": 1})))
     try:
-        with patch.object(workers, "MAX_SILENCE_S", 1.0):
+        with patch.object(worker_progress, "MAX_SILENCE_S", 1.0):
             assert becomes_true(lambda: node.workers.list_hanging() == [SID])
     finally:
         with record.open("r+b", buffering=0):

@@ -9,8 +9,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from hacore.admin import import_without_gc
 from hacore.admin.cli import COMMANDS, HIDDEN, main
-from hacore.node.runtime.programs import import_without_gc
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
@@ -79,12 +79,7 @@ def test_list_of_commands_imports_none_of_them() -> None:
     imported = list_imports("--help")
     assert not imported & {"msgspec", "sqlite3", "transitions"}
     own = {name for name in imported if name.startswith("hacore.")}
-    assert own - {"hacore.admin", "hacore.core", "hacore.node"} == {
-        "hacore.admin.cli",
-        "hacore.core.errors",
-        "hacore.node.runtime",
-        "hacore.node.runtime.programs",
-    }
+    assert own == {"hacore.admin", "hacore.admin.cli", "hacore.core", "hacore.core.errors"}
 
 
 @pytest.mark.parametrize("command", ["status", "relocate proc:web node2", "node-maintenance enable node1"])

@@ -26,7 +26,7 @@ from hacore.node.config.machine import (
 )
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import SoftdogCollector
-from hacore.node.runtime.joining import provide_watchdog
+from hacore.node.reports.softdog_fallback import provide_watchdog
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_info import SOFTDOG_IDENTITY

@@ -12,7 +12,7 @@ import pytest
 from hacore.admin.machine.etcd_health import find_version_risk
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
-from hacore.node.stores import StoreError, etcd, etcd_gateway
+from hacore.node.stores import StoreError, etcd, etcd_gateway, etcd_ranking
 from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, NoAnswerError
 from hacore.node.stores.etcd_watch import EtcdWatch
@@ -94,9 +94,9 @@ def server(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     fake = FakeEtcd()
     monkeypatch.setattr(etcd_gateway, "ConnectionPool", lambda it, _: SimpleNamespace(lend=lambda _: fake.connect(it)))
     monkeypatch.setattr(etcd_gateway, "BackgroundTask", lambda run: SimpleNamespace(finish=lambda _: run(), start=run))
-    monkeypatch.setattr(etcd_gateway, "PROBE_INTERVAL_S", 1000)
+    monkeypatch.setattr(etcd_ranking, "PROBE_INTERVAL_S", 1000)
     monkeypatch.setattr(EtcdEndpoint, "_resolve", lambda *_: None)
-    for module in (etcd, etcd_gateway):
+    for module in (etcd, etcd_gateway, etcd_ranking):
         monkeypatch.setattr(module, "now_s", lambda: fake.now_s)
     return fake
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux import shared_storage
+from hacore.services.container import container_layout
 
 FSTAB = """
 #server:/old {root}/old nfs defaults
@@ -28,10 +28,10 @@ proc {root}/link/proc proc defaults
 def test_unmounted_point_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str, point: str) -> None:
     (tmp_path / "link").symlink_to("/")
     (tmp_path / "fstab").write_text(FSTAB.format(root=tmp_path))
-    monkeypatch.setattr(shared_storage, "FSTAB", str(tmp_path / "fstab"))
-    assert shared_storage.find_unmounted(path.format(root=tmp_path)) == point.format(root=tmp_path)
+    monkeypatch.setattr(container_layout, "FSTAB", str(tmp_path / "fstab"))
+    assert container_layout.find_unmounted(path.format(root=tmp_path)) == point.format(root=tmp_path)
 
 
 def test_machine_may_have_no_fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_storage, "FSTAB", str(tmp_path / "fstab"))
-    assert shared_storage.find_unmounted("/srv") == ""
+    monkeypatch.setattr(container_layout, "FSTAB", str(tmp_path / "fstab"))
+    assert container_layout.find_unmounted("/srv") == ""

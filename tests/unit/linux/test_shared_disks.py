@@ -9,11 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from hacore.linux import procfs, shared_storage
-from hacore.linux.shared_storage import SeenStorage, SharedStorage
+from hacore.linux.shared_storage import SeenStorage, find_shared_storage
 
 
-def describe(search: SharedStorage) -> list[str]:
-    return [storage.description for storage in search.find()]
+def describe() -> list[str]:
+    return [storage.description for storage in find_shared_storage()]
 
 
 @pytest.fixture
@@ -76,25 +76,25 @@ def test_disk_counts_unless_it_is_known_to_be_local(
     sysfs: Path, path: str, attributes: dict[str, str], is_shared: bool
 ) -> None:
     disk = add_disk(sysfs, path, attributes)
-    assert describe(SharedStorage()) == [f"the disk /dev/{disk.name}"] * is_shared
+    assert describe() == [f"the disk /dev/{disk.name}"] * is_shared
 
 
 @pytest.mark.parametrize("paths", [0, 2])
 def test_multipath_map_counts_in_place_of_its_paths(sysfs: Path, paths: int) -> None:
     disks = [add_disk(sysfs, f"platform/host{number}/block/sd{'bc'[number]}", {}) for number in range(paths)]
     assemble(sysfs, "dm-2", {"dm/uuid": "LVM-x"}, assemble(sysfs, "dm-1", {"dm/uuid": "mpath-36001"}, *disks))
-    assert SharedStorage().find() == [("the disk /dev/dm-1", "/dev/dm-1")]
+    assert find_shared_storage() == [("the disk /dev/dm-1", "/dev/dm-1")]
 
 
 @pytest.mark.parametrize("name", ["dm-1", "md127", "bcache0"])
 def test_assembled_disk_counts_once_it_has_lost_a_member(sysfs: Path, name: str) -> None:
     member = add_disk(sysfs, "platform/host2/block/sdb", {})
     disk = assemble(sysfs, name, {}, member)
-    assert describe(SharedStorage()) == ["the disk /dev/sdb"]
+    assert describe() == ["the disk /dev/sdb"]
     remove_disk(sysfs, member)
-    assert describe(SharedStorage()) == [f"the disk /dev/{name}"]
+    assert describe() == [f"the disk /dev/{name}"]
     (disk / "slaves/sdb").unlink()
-    assert describe(SharedStorage()) == [f"the disk /dev/{name}"]
+    assert describe() == [f"the disk /dev/{name}"]
 
 
 def test_disk_is_remembered_by_later_processes_until_the_next_boot(
@@ -118,7 +118,7 @@ def test_disk_is_remembered_although_the_history_cannot_be_saved(sysfs: Path) ->
 @pytest.mark.parametrize("target", ["0:57", "cifs-1", "9p-2"])
 def test_file_system_that_was_never_seen_mounted_counts(sysfs: Path, target: str) -> None:
     (sysfs / "class/bdi" / target).mkdir()
-    assert describe(SharedStorage()) == [f"the unmounted file system {target}"]
+    assert describe() == [f"the unmounted file system {target}"]
 
 
 def mount(monkeypatch: pytest.MonkeyPatch, *mounts: procfs.Mount) -> None:
@@ -144,7 +144,7 @@ def test_mounts_of_all_namespaces_count_once(sysfs: Path, monkeypatch: pytest.Mo
     mount(monkeypatch, SHARE)
     foreign = [replace(SHARE, point="/bound"), replace(SHARE, device="0:58", filesystem="cifs")]
     monkeypatch.setattr(procfs, "read_mount_tables", lambda: [(1, [SHARE]), (2, foreign)])
-    assert SharedStorage().find() == [("/srv (nfs4)", "/srv"), ("/srv (cifs)", "")]
+    assert find_shared_storage() == [("/srv (nfs4)", "/srv"), ("/srv (cifs)", "")]
     assert list(filter(shared_storage.is_local, ["/etc/a", "/srv/a", "relative"])) == ["/etc/a"]
 
 
@@ -154,7 +154,7 @@ def test_only_the_disk_of_the_system_is_local(sysfs: Path, monkeypatch: pytest.M
     (sysfs / "class/block").symlink_to(sysfs / "block")
     mount(monkeypatch, procfs.Mount("0:30", "/", "/", "zfs", "pool/sdx", False))
     mount(monkeypatch, procfs.Mount("0:31", "/", point, "btrfs", "/dev/sdx", False))
-    assert bool(SharedStorage().find()) == (point != "/")
+    assert bool(find_shared_storage()) == (point != "/")
 
 
 @pytest.mark.parametrize(("namespace", "count"), [("pid:[1]", 0), ("", 2)])
@@ -164,15 +164,15 @@ def test_only_a_container_may_ignore_a_single_disk(
     monkeypatch.setattr(procfs, "read_link", lambda _: namespace)
     (sysfs / "dev/block/253:0").unlink()
     (sysfs / "class/bdi/0:57").mkdir()
-    assert len(SharedStorage().find()) == count
+    assert len(find_shared_storage()) == count
     add_disk(sysfs, "platform/block/sdb", {})
-    assert "the disk /dev/sdb" in describe(SharedStorage())
+    assert "the disk /dev/sdb" in describe()
 
 
 def test_array_counts_if_any_of_its_disks_is_unknown(sysfs: Path) -> None:
     assemble(sysfs, "md0", {}, sysfs / "block/sda", sysfs / "block/gone")
     add_disk(sysfs, "virtual/block/md1", {})
-    assert describe(SharedStorage()) == ["the disk /dev/md0", "the disk /dev/md1"]
+    assert describe() == ["the disk /dev/md0", "the disk /dev/md1"]
 
 
 def test_history_is_written_only_after_a_change(sysfs: Path) -> None:

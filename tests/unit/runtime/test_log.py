@@ -12,7 +12,7 @@ from tests.support.clusters.process_cluster import ROOT
 
 LOG_EVENT_SOURCE = """
 from hacore.core.protocol.requests import EmitEvent
-from hacore.linux.tasks import BackgroundWriter
+from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
 background = BackgroundWriter()
 Log("crm", background).log_event(EmitEvent("node_state", {"node": "beta", "from": "unknown", "to": "fence"}))

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux.file_locks import AlreadyRunningError, ProcessLock, lock_holder_pid
+from hacore.admin.machine.processes import lock_holder_pid
+from hacore.linux.file_locks import AlreadyRunningError, ProcessLock
 from hacore.node.runtime.supervisor import DAEMONS, HOLD_POLL_INTERVAL_S, MAX_FINAL_STARTS, NodeSupervisor
 
 

@@ -20,6 +20,7 @@ from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
+from hacore.admin.machine.processes import has_unit, is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.watchdog_tools import driver_modules
 from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
@@ -27,7 +28,7 @@ from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
-from hacore.linux.systemd_units import has_unit, is_active, run_program, start_unit
+from hacore.linux.systemd_units import run_program, start_unit
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.lease_messages import listener_key

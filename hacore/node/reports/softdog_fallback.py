@@ -1,0 +1,42 @@
+"""Loads softdog on a machine without a trusted watchdog, and reports if its hardware watchdog has gone missing.
+
+The multiplexer checks each watchdog itself before it opens it, softdog too.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from hacore.node.config.machine import WatchdogDevice
+from hacore.node.watchdogs import watchdog_info
+from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
+
+HARDWARE_MARK = "expects-hardware-watchdog"
+"""The file in a node's state directory that distinguishes a fallback to softdog from a machine that was set up so."""
+
+MODPROBE_TIMEOUT_S = 10.0
+
+
+def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
+    """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
+    if configured.device != "auto":
+        return
+    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]
+    if not trusted:
+        with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
+            subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
+    is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
+    with suppress(OSError):  # a full disk must not prevent the start
+        if not (is_set_up_with_softdog or (home / HARDWARE_MARK).exists()):
+            (home / HARDWARE_MARK).touch(0o600)
+
+
+def is_hardware_missing(root: Path) -> bool:
+    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened."""
+    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(root))]
+    softdog = next((watchdog for watchdog in trusted if watchdog.is_softdog), None)
+    if softdog is None:
+        return False
+    return len(trusted) == 1 or (bool(softdog.active) and choose_default(trusted) != softdog)
