@@ -645,8 +645,8 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
 # ------------------------------------------------------------------------------- rules, settings and fence devices
 
 
-def add_rule(cluster: StoreConnection, id_: str, rule: Rule, *, dry_run: bool = False) -> Plan:
-    """Add a rule, and return its expected effects. Its services may be added later.
+def add_rule(cluster: StoreConnection, id_: str, rule: Rule, *, dry_run: bool = False) -> Applied:
+    """Add a rule. Its services may be added later.
 
     Raises RefusedError if the id is in use, if the rule cannot be followed, or if it would switch off another rule.
     """
@@ -656,7 +656,7 @@ def add_rule(cluster: StoreConnection, id_: str, rule: Rule, *, dry_run: bool = 
             raise RefusedError(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
         return old.with_rules({id_: rule})
 
-    return write_configuration(cluster, insert, dry_run=dry_run).plan
+    return _conclude(cluster, write_configuration(cluster, insert, dry_run=dry_run))
 
 
 def remove_rule(cluster: StoreConnection, id_: str, *, dry_run: bool = False) -> Applied:

@@ -18,7 +18,7 @@ from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
 from hacore.admin.cli.output import format_columns, print_answer, print_json
-from hacore.admin.cli.plan_commands import describe_moves, dump_plan, format_change, report_change
+from hacore.admin.cli.plan_commands import dump_plan, format_change, format_plan, report_change
 from hacore.core.documents.redaction import MASK, has_inline_secret, mask_document
 from hacore.core.documents.rules import (
     CheckOfNode,
@@ -328,11 +328,9 @@ def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     if ":" in id_ and id_ not in sids:
         raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
     rule = _make_rule(list(sids), **options)
-    expected = open_cluster().add_rule(id_, rule, dry_run=dry_run)
-    verb = "would add" if dry_run else "added"
-    click.echo(f"{verb} {id_}: {_describe(rule)}")
-    for line in describe_moves(expected):
-        click.echo(line)
+    added = open_cluster().add_rule(id_, rule, dry_run=dry_run)
+    effects = format_columns(format_plan(added.plan))
+    report_change(added, "\n".join([f"added {id_}: {_describe(rule)}", *effects]), dry_run=dry_run)
 
 
 def _make_rule(sids: list[str], *, strict: bool, if_possible: bool, timeout_s: float | None, **options: Any) -> Rule:

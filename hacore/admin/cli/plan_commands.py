@@ -209,13 +209,6 @@ def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
         yield "unstable", "", "no stable placement: services would keep moving"
 
 
-def describe_moves(result: Plan) -> list[str]:
-    """Describe the services that would be moved or stopped, one per line."""
-    events = [event.fields for event in result.events if event.kind == "service_state"]
-    moves = [fields for fields in events if fields["to"] in {"migrate", "relocate", "request_stop"}]
-    return [f"{fields['sid']} {STATE_PHRASES[str(fields['to'])].format(**fields)}" for fields in moves]
-
-
 def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
     if kind == "service_state" and fields["to"] in STATE_PHRASES:
         yield "service", fields["sid"], STATE_PHRASES[fields["to"]].format(**{"target": "", **fields})

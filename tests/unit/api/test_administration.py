@@ -20,7 +20,7 @@ from tests.unit.cli.fake_cluster import NODES, FakeCluster
 
 def test_rule_is_planned_added_and_removed(api: Cluster) -> None:
     home = NodeAffinity(["proc:web"], {"node3": 1})
-    assert api.add_rule("home", home, dry_run=True).nodes["proc:web"] == "node3"
+    assert api.add_rule("home", home, dry_run=True).plan.nodes["proc:web"] == "node3"
     assert api.rules().rules == {}
     api.add_rule("home", home)
     assert (api.rules().rules, api.rules().status_of("home")) == ({"home": home}, "followed")
