@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.errors import InvalidInputError
@@ -129,3 +130,12 @@ def _is_writable_by_others(status: os.stat_result) -> bool:
     if status.st_mode & stat.S_IWOTH:
         return True
     return bool(status.st_mode & stat.S_IWGRP) and status.st_gid not in {0, os.getegid()}
+
+
+def read_head(path: Path) -> str:
+    """Return the first 64 KiB of a regular file; "" if ``path`` is anything else, or cannot be read."""
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(1 << 16).decode(errors="replace")
+    return ""

@@ -108,6 +108,8 @@ class Mount:
     source: str
     is_read_only: bool
     """Whether the whole file system is read-only, not only this mount."""
+    is_of_user: bool = False
+    """Whether a user other than root has mounted it, with FUSE."""
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -131,7 +133,9 @@ def _parse_mounts(table: bytes) -> list[Mount]:
         _, _, device, root, point, *_ = fields.split(" ")
         filesystem, source, flags, *_ = options.split(" ")
         is_read_only = flags.partition(",")[0] == "ro"
-        mounts.append(Mount(device, _unescape(root), _unescape(point), filesystem, _unescape(source), is_read_only))
+        root, point, source = map(_unescape, (root, point, source))
+        is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags.split(",")
+        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user))
     return mounts
 
 

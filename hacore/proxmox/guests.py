@@ -180,11 +180,12 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Check ``onboot``, which Proxmox shows only on the node that has the guest's configuration."""
+        managed = (f"guest:{_guest_id(sid)}",)
         if self._find_node(sid) != self.node:
-            return Starters((), ())
+            return Starters((), managed=managed)
         settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines())
         starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
-        return Starters(("its setting onboot",), (starter,) if ["onboot:", "1"] in settings else ())
+        return Starters((starter,) if ["onboot:", "1"] in settings else (), managed=managed)
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""

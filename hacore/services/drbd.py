@@ -80,7 +80,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search nothing: ``become-primary-on`` is refused with the other unsafe options."""
-        return Starters((), ())
+        return Starters(())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Raise an error that names the fix, unless module, files and kernel are as the handler needs them."""

@@ -40,8 +40,8 @@ _OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcep
 class HeldResourceCheck(Protocol):
     """Asks the kernel whether this node holds the resource of a service."""
 
-    def get_name(self, parameters: Parameters) -> str:
-        """Return the address or mount point, as the kernel writes it."""
+    def name_hold(self, parameters: Parameters) -> str:
+        """Return the resource as an operator would declare it, such as ``mount:/srv``; "" if it is malformed."""
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
@@ -56,10 +56,10 @@ class AddressCheck:
 
     parameter: str
 
-    def get_name(self, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.get_name`."""
+    def name_hold(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.name_hold`."""
         try:
-            return str(ip_address(parameters.get(self.parameter, "").partition("/")[0]))
+            return f"address:{ip_address(parameters.get(self.parameter, '').partition('/')[0])}"
         except ValueError:  # the agent refuses it, too
             return ""
 
@@ -78,7 +78,7 @@ class AddressCheck:
         namespace = parameters.get("network_namespace")
         if namespace and not Path("/run/netns", namespace).exists():
             return []
-        if not (wanted := self.get_name(parameters)):
+        if not (wanted := self.name_hold(parameters)):
             return []
         # With lvs_support a stopped address remains on the loopback interface, where it is not announced.
         may_be_on_loopback = parameters.get("lvs_support", "").lower() in TRUE_WORDS
@@ -86,7 +86,7 @@ class AddressCheck:
             (interface["ifname"], f"{address['local']}/{address['prefixlen']}")
             for interface in json.loads(_run_ip(sid, parameters, "-json", "address", "show"))
             for address in interface.get("addr_info", ())
-            if "local" in address and str(ip_address(address["local"])) == wanted
+            if "local" in address and f"address:{ip_address(address['local'])}" == wanted
             if not (may_be_on_loopback and interface["link_type"] == "loopback")
         ]
 
@@ -94,9 +94,9 @@ class AddressCheck:
 class MountCheck:
     """A mounted file system: its disk, or its mounts in all namespaces if it has none."""
 
-    def get_name(self, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.get_name`."""
-        return os.path.normpath(parameters.get("directory", ""))
+    def name_hold(self, parameters: Parameters) -> str:
+        """See :meth:`HeldResourceCheck.name_hold`."""
+        return "mount:" + os.path.normpath(parameters.get("directory", ""))
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """See :meth:`HeldResourceCheck.find_holder`."""
@@ -190,7 +190,7 @@ def _find_mount(source: str, directory: str) -> str:
     is_bind = source.startswith("/") and not source.startswith("//")
     if not is_bind and ":" not in source and "/" not in source:
         return ""  # tmpfs and the like exist on this machine only
-    origin = locate(source, own) if is_bind else ("", "")
+    origin = _locate(source, own) if is_bind else ("", "")
     own_points = {mount.point for mount in own} - {directory}
     for owner, mounts in _mount_tables():
         for mount in mounts:
@@ -203,7 +203,7 @@ def _find_mount(source: str, directory: str) -> str:
     return ""
 
 
-def locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
+def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     """Return the file system of ``path``, and its path there."""
     mount = procfs.find_mount(path, mounts)
     assert mount, "a table has the root"

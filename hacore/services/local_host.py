@@ -26,6 +26,7 @@ from hacore.linux.procfs import read_bytes
 from hacore.linux.tasks import share_calls
 from hacore.services import registry, systemctl
 from hacore.services.execution import pause
+from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import service_file
 
@@ -206,7 +207,7 @@ class LocalHost(ServiceHost):
 
     def __init__(self, home: Path, node: str) -> None:
         self.home, self.node = home.resolve(), node
-        self.started = StartedConfigs(self.home)
+        self.started, self.side_effects = StartedConfigs(self.home), LocalSideEffects(self.home)
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         return registry.list_parts(sid, config)
@@ -250,6 +251,6 @@ class LocalHost(ServiceHost):
         """Discard the problem."""
 
 
-def open_service(sid: str, config: Config, home: Path, node: str) -> Service:
+def open_service(sid: str, config: Config, home: Path, node: str, holds: Collection[str] = ()) -> Service:
     """Return a service of the node whose files are below ``home``. Raises :class:`ServiceError`."""
-    return Service(LocalHost(home, node), sid, config)
+    return Service(LocalHost(home, node), sid, config, holds)

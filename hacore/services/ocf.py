@@ -10,8 +10,7 @@ Many agents report "not running" or "stopped" also when they cannot find out: th
 can be started. IPv6addr reports "running" if another node has the address. So the kernel has the last word. Agents run
 in the service's control group, and "not running" counts only if no process is left there, and if the kernel has
 released the service's disk or address. Otherwise the service has failed: it is stopped by its agent, then by force, and
-counts as stopped once nothing is left. That includes the containers and guests that appeared with its start
-(:mod:`hacore.services.footprint`).
+counts as stopped once nothing is left. That includes the container or guest that its parameters name.
 """
 
 from __future__ import annotations
@@ -19,8 +18,7 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
@@ -38,7 +36,7 @@ from hacore.core.evidence.observations import (
     Software,
     Unknown,
 )
-from hacore.core.evidence.verdicts import NO, YES, judge_end
+from hacore.core.evidence.verdicts import NO, judge_end
 from hacore.core.operations.driver import (
     Config,
     Containment,
@@ -55,11 +53,10 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
 )
 from hacore.linux import process_search
-from hacore.linux.clock import now_s
-from hacore.services import footprint, held_resources, starters
+from hacore.services import engines, footprint, held_resources
 from hacore.services.agent_log import log_action
+from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
-from hacore.services.footprint import Footprint
 from hacore.services.service_processes import ServiceProcesses, service_file
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 
@@ -163,6 +160,7 @@ MIN_STOP_TIMEOUT_S = 20.0
 service by force."""
 LEFTOVER_S = 3.0
 """How long processes may outlive the service without counting as part of it, such as the ARP sender of IPaddr2."""
+POLL_INTERVAL_S = 0.2
 TERMINATE_S = 10.0
 """Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
 
@@ -186,9 +184,7 @@ PROCESS_AGENTS = {
 }
 """The agents that are known to start nothing but processes. Any other may leave something in the kernel or
 elsewhere."""
-DOCKER_AGENTS = {"heartbeat:docker", "heartbeat:docker-compose"}
-"""The agents that report "not running" if their engine does not answer."""
-ENGINE_AGENTS = {*DOCKER_AGENTS, "heartbeat:podman", "heartbeat:VirtualDomain"}
+ENGINE_AGENTS = {f"heartbeat:{name}" for name in ("docker", "docker-compose", "podman", "VirtualDomain")}
 """The agents whose monitor hangs with their engine, while the service may run well."""
 
 _ParameterName: TypeAlias = Annotated[str, Meta(pattern=r"\A\w[\w-]*\Z", description="of letters, digits, _ and -")]
@@ -224,6 +220,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0
     can_continue_elsewhere = False  # no agent that may pass its start on to a daemon counts as contained
+    runs_commands = True
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -238,7 +235,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         exclusive = list_agent_uses(agent, _instance_name(sid), parameters)
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
         check = held_resources.CHECKS.get(agent)
-        return Uses(exclusive, [sid, *exclusive, f"{agent} at {check.get_name(parameters)}"] if check else ())
+        return Uses(exclusive, [sid, *exclusive, check.name_hold(parameters)] if check else ())
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -248,7 +245,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if agent not in PROCESS_AGENTS:
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
         with as_service_error(sid):
-            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
+            return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def read_details(self, sid: str, config: Config) -> Details:
         return Details(service_file(self.home, sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
@@ -260,11 +257,17 @@ class OcfDriver(Inspectable, Killable, Packaged):
         return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search the container or guest that the parameters name, and those that the agent has started."""
-        plain = _list_plain_parameters(sid, config)
+        """Search the container, Compose file or guest that the parameters name."""
+        agent, parameters = agent_id(sid, config), _list_plain_parameters(sid, config)
         with as_service_error(sid):
-            named = starters.check_agent(agent_id(sid, config), _instance_name(sid), plain)
-            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
+            workloads = _list_workloads(sid, config)
+            searches = [engines.check_starters(workloads)] if workloads else []
+        if agent.endswith(":docker-compose"):
+            file = parameters.get("ymlfile", "docker-compose.yml")
+            searches.append(engines.check_compose_file(parameters.get("dirpath", "/"), file))
+        if check := held_resources.CHECKS.get(agent):
+            workloads.append(check.name_hold(parameters))
+        return Starters.join([*searches, Starters((), managed=tuple(workloads))])
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the answer of the action ``monitor``, and unless the service runs, all that the kernel shows."""
@@ -280,11 +283,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
                 return observations
         within_s = LEFTOVER_S if report.state == "stopped" else 0.0
         try:
-            remains = self._observe_remains(sid, config, within_s)
-            # While its engine is down, a container is no leftover: it may run well.
-            if judge_end(remains).answer is YES:
-                remains += self._footprint(sid, config).list_leftovers()
-            return [report, *remains]
+            return [report, *self._observe_remains(sid, config, within_s)]
         except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
             return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
 
@@ -319,8 +318,16 @@ class OcfDriver(Inspectable, Killable, Packaged):
         timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
         if OcfSettings.get(sid, config, "validate"):
             self._validate(sid, config)
-        with as_service_error(sid), self._watch_start(sid, config):
-            self._run_action(sid, config, "start", timeout_s)
+        processes = ServiceProcesses(self.home, sid)
+        with as_service_error(sid):
+            processes.create_mark()
+            processes.file(".starting").touch()
+            try:
+                self._run_action(sid, config, "start", timeout_s)
+            finally:
+                processes.file(".starting").unlink(missing_ok=True)
+            if agent_id(sid, config) not in held_resources.CHECKS:
+                footprint.settle(processes.cgroup.pids, 0)
 
     def _validate(self, sid: str, config: Config) -> ProcessResult:
         """Run ``validate-all``. Raises :class:`ServiceError` if its answer prevents a start."""
@@ -334,10 +341,8 @@ class OcfDriver(Inspectable, Killable, Packaged):
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
         stop_s = max(timeout_s, min(MIN_STOP_TIMEOUT_S, find_stop_timeout_s(self, config)))
-        processes, footprint = ServiceProcesses(self.home, sid), self._footprint(sid, config)
+        processes = ServiceProcesses(self.home, sid)
         with as_service_error(sid):
-            footprint.begin_stop(processes.cgroup.pids())
-            until_s = now_s() + stop_s
             failure = self._try_to_stop(sid, config, stop_s)
             if processes.wait_for_end(LEFTOVER_S) is not None:
                 processes.terminate(TERMINATE_S)
@@ -349,10 +354,8 @@ class OcfDriver(Inspectable, Killable, Packaged):
             if check := held_resources.CHECKS.get(agent_id(sid, config)):
                 check.release(sid, _parameters(sid, config))
             report = Report("stopped", f"{_agent_name(config)} reports that it is stopped")
-            observations = [report, *self._observe_remains(sid, config, LEFTOVER_S)]
-            if judge_end(observations).answer is not YES:  # the footprint is needed for the next stop
-                return observations
-            return [*observations, *footprint.finish_stop(until_s, was_orderly=True)]
+            wait_until(lambda: not footprint.find_held(_list_workloads(sid, config)), LEFTOVER_S, POLL_INTERVAL_S)
+            return [report, *self._observe_remains(sid, config, LEFTOVER_S)]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
@@ -360,26 +363,10 @@ class OcfDriver(Inspectable, Killable, Packaged):
             return [survivors]
         return [*self.stop(sid, config, find_stop_timeout_s(self, config)), *self.observe(sid, config)]
 
-    def _footprint(self, sid: str, config: Config) -> Footprint:
-        if agent_id(sid, config) in held_resources.CHECKS:
-            return Footprint(self.home, sid, "")
-        return Footprint(self.home, sid, " ".join(map(str, _check_parameters(sid, config).values())))
-
-    @contextmanager
-    def _watch_start(self, sid: str, config: Config) -> Iterator[None]:
-        agent, footprint = agent_id(sid, config), self._footprint(sid, config)
-        if check := held_resources.CHECKS.get(agent):
-            footprint.claim(check.get_name(_parameters(sid, config)))
-            yield
-        else:
-            with footprint.watch_start(hands_over=agent not in PROCESS_AGENTS):
-                yield
-                footprint.settle(ServiceProcesses(self.home, sid).cgroup.pids, 0)
-
     def _is_being_started(self, sid: str, config: Config) -> bool:
         with as_service_error(sid):
-            # An agent that forks leaves a daemon with the command line of its start. Those with a check never do.
-            if agent_id(sid, config) not in held_resources.CHECKS and self._footprint(sid, config).has_start_ended:
+            # An agent that forks leaves a daemon with the command line of its start.
+            if not ServiceProcesses(self.home, sid).file(".starting").exists():
                 return False
             command = [str(locate_agent(sid, config)), "start"]
             starters = [
@@ -398,7 +385,8 @@ class OcfDriver(Inspectable, Killable, Packaged):
         if (remaining := processes.observe(within_s)).found:
             return [remaining]
         processes.forget()
-        return [remaining, *_observe_resource(sid, config), *_observe_engine(sid, config)]
+        # The agents of containers report "not running" while their engine is down.
+        return [remaining, *_observe_resource(sid, config), *footprint.find_held(_list_workloads(sid, config)).values()]
 
     def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ServiceError | None:
         """Run the agent's action ``stop``; return why it failed, or None."""
@@ -448,7 +436,7 @@ def _observe_resource(sid: str, config: Config) -> list[HeldResource]:
     if not (check := held_resources.CHECKS.get(agent_id(sid, config))):
         return []
     parameters = _parameters(sid, config)
-    is_exact = agent_id(sid, config) in held_resources.PINGING_AGENTS and bool(check.get_name(parameters))
+    is_exact = agent_id(sid, config) in held_resources.PINGING_AGENTS and bool(check.name_hold(parameters))
     return [HeldResource(check.find_holder(sid, parameters), is_exact)]
 
 
@@ -456,15 +444,16 @@ def _observe_pinged_address(sid: str, config: Config) -> list[HeldResource]:
     return _observe_resource(sid, config) if agent_id(sid, config) in held_resources.PINGING_AGENTS else []
 
 
-def _observe_engine(sid: str, config: Config) -> list[Unknown]:
-    """Return whether containers run while Docker is down. An adopted one is in no footprint."""
-    if agent_id(sid, config) not in DOCKER_AGENTS:
-        return []
-    if any(re.match(r"(?!.*/user@).*/docker[-/]", found.name) for found in footprint.list_workloads()):
-        result = run(sid, ("docker", "version"), MONITOR_TIMEOUT_S)
-        if result.code != 0:
-            return [Unknown(f"containers run, but Docker does not answer: {result.reason}; start Docker")]
-    return []
+def _list_workloads(sid: str, config: Config) -> list[str]:
+    """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
+    name, parameters = agent_id(sid, config).partition(":")[2], _list_plain_parameters(sid, config)
+    if name in engines.ENGINES:
+        container = parameters.get("container") or parameters.get("name") or _instance_name(sid)
+        return [f"container:{container}"]
+    if name == "docker-compose":
+        return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
+    guest = engines.read_guest_name(Path(parameters.get("config", ""))) if name == "VirtualDomain" else ""
+    return [f"guest:{guest}"] if guest else []
 
 
 def _observe_link(sid: str, config: Config) -> list[Report]:

@@ -24,9 +24,8 @@ import os
 import select
 import signal
 import sys
-import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, ClassVar
@@ -50,27 +49,21 @@ from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
 from hacore.linux.tasks import share_calls
-from hacore.services import starters
-from hacore.services.execution import await_turn, launch, raise_if_cancelled, wait_until
+from hacore.services import footprint
+from hacore.services.execution import launch, raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import clean_environment
-from hacore.services.footprint import MAX_SETTLE_S, Footprint
 from hacore.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
 START_STOP_BYTE = 1
 """The byte of a service's lock file that starters and stoppers lock."""
-START_STOP_WAIT_S = 5.0 + MAX_SETTLE_S
+START_STOP_WAIT_S = 5.0 + footprint.MAX_SETTLE_S
 """How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
 EXEC_WAIT_S = 10.0
 """How long a start waits for the exec of the command, which may be on a disk that hangs."""
 MIN_UPTIME_S = 0.3
 """A service that exits sooner than this after its start counts as failed to start."""
 LOG_EXCERPT_BYTES = 500
-MAX_DELEGATING_STARTS = 4
-"""How many commands that seem to start a container, mount a disk or the like may start at the same time."""
-
-# A busy engine would create a container only after its start, and it would seem to belong to another service.
-_delegating_starts = threading.Semaphore(MAX_DELEGATING_STARTS)
 
 # The launcher inherits descriptors from here on; a spawn replaces those below.
 _FIRST_FD = 3
@@ -114,7 +107,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     )
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
-    works_while_alive = True
+    works_while_alive = runs_commands = True
     can_continue_elsewhere = False  # the launcher is one of the service's processes
 
     @staticmethod
@@ -130,7 +123,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
         with as_service_error(sid):
-            return self._footprint(sid, config).check_containment(ServiceProcesses(self.home, sid).find_pids())
+            return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def read_details(self, sid: str, config: Config) -> Details:
         return Details(self._file(sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
@@ -142,11 +135,8 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         return Software(tuple(words[:1]))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search the containers and guests that the command names, and those that it has started."""
-        settings = ProcSettings.parse(sid, config)
-        with as_service_error(sid):
-            named = starters.check_commands(*_describe_start(settings))
-            return Starters.join([named, starters.check_workloads(self._footprint(sid, config).list_own_workloads())])
+        """Return none: only the containers and guests that it declares can have one."""
+        return Starters(())
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the launch or the main process; if there is neither, all that may be left of the service."""
@@ -159,8 +149,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
         if main and procfs.is_alive(main):
             return [MainProcess(is_alive=True, pid=main.pid)]
-        remains: Observations = [processes.observe(), *self._footprint(sid, config).list_leftovers()]
-        return [MainProcess(is_alive=False), *remains] if main else remains
+        return [MainProcess(is_alive=False), processes.observe()] if main else [processes.observe()]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return what hacore has left running here."""
@@ -182,43 +171,30 @@ class ProcessDriver(Inspectable, Killable, Packaged):
                 return
             ServiceProcesses(self.home, sid).forget()
             raise_if_cancelled()
-            footprint = self._footprint(sid, config)
-            requests = starters.find_requests(*_describe_start(settings))
-            turn = _delegating_starts if requests else nullcontext()
-            with await_turn(turn), footprint.watch_start(requests=requests):
-                with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
-                    if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
-                        self._launch(sid, settings, launch_fd)
-                processes = ServiceProcesses(self.home, sid)
-                footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
+            with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
+                if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
+                    self._launch(sid, settings, launch_fd)
+            processes = ServiceProcesses(self.home, sid)
+            footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if not processes.is_main_alive():
                 advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
                 raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
-        """Send SIGTERM to all processes of the service, and SIGKILL after the timeout; then await its side effects."""
+        """Send SIGTERM to all processes of the service, and SIGKILL after the timeout."""
         with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
-            footprint, until_s = self._footprint(sid, config), now_s() + timeout_s
-            footprint.begin_stop(processes.find_pids())
-            was_orderly = processes.terminate(timeout_s)
-            if (survivors := _kill(processes)).found:
-                return [survivors]
-            return [survivors, *footprint.finish_stop(until_s, was_orderly=was_orderly)]
+            processes.terminate(timeout_s)
+            return [_kill(processes)]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """See :meth:`Killable.kill`. Does not wait for other starters and stoppers."""
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
-        if (survivors := _kill(processes)).found:
-            return [survivors]
-        return [survivors, *self._footprint(sid, config).finish_stop(now_s(), was_orderly=False)]
+        return [_kill(processes)]
 
     # ------------------------------------------------------------------------------------------------- names and locks
-
-    def _footprint(self, sid: str, config: Config) -> Footprint:
-        return Footprint(self.home, sid, str(config.get("command", "")))
 
     def _file(self, sid: str, suffix: str) -> Path:
         return service_file(self.home, sid, suffix)
@@ -289,12 +265,6 @@ def _kill(processes: ServiceProcesses) -> Processes:
     survivors = processes.kill()
     _reap()
     return survivors
-
-
-def _describe_start(settings: ProcSettings) -> tuple[str, str, dict[str, str]]:
-    """Return the command, its directory, and its variables without those from secret files."""
-    environment = {name: value for name, value in settings.environment.items() if isinstance(value, str)}
-    return " ".join(settings.words), settings.directory, environment
 
 
 @contextmanager

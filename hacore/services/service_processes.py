@@ -174,17 +174,15 @@ class ServiceProcesses:
             _wait_for_exit(remaining, deadline_s)
         return remaining
 
-    def terminate(self, timeout_s: float) -> bool:
-        """Send SIGTERM to all processes, and return whether they have ended in time. :meth:`kill` must follow."""
+    def terminate(self, timeout_s: float) -> None:
+        """Send SIGTERM to all processes, and wait for their end. :meth:`kill` must follow."""
         remaining = self.find_remaining() or []
         # Parents first: a script whose child has ended may exit before its own signal, and skip its cleanup.
         for process in sorted(remaining, key=lambda it: (it.start_ticks, it.pid)):
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
-        has_ended = self.wait_for_end(timeout_s) is None
-        if not has_ended:
+        if self.wait_for_end(timeout_s) is not None:
             self._kill_containers()
-        return has_ended
 
     def kill(self) -> Processes:
         """Send SIGKILL to all processes at once, and return those that have survived it."""

@@ -102,6 +102,8 @@ class Services:
     """Services that survive a kill unnoticed."""
     undetectable: set[str] = field(default_factory=set)
     """Services of which an examination misses that they use shared storage, or are not contained."""
+    leaking: dict[str, str] = field(default_factory=dict)
+    """By service: a container that each of its starts creates, and that neither a stop nor a kill ends."""
     hidden: set[str] = field(default_factory=set)
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
     check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)

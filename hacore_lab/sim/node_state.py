@@ -1,16 +1,18 @@
-"""The state of one simulated node: its processes, connections, calls and container engine."""
+"""The state of one simulated node: its processes, connections, calls and side effects."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeAlias
 
-from hacore.core.evidence import side_effects
 from hacore.core.evidence.health import HealthTracker
-from hacore.core.evidence.side_effects import Record, Scene, SideEffect, StopBeginning, Survey
+from hacore.core.evidence.observations import Leftover
+from hacore.core.evidence.side_effects import Baseline, Footprint
+from hacore.core.operations.driver import Part, Starters
+from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import (
     STATE_DISK,
@@ -23,50 +25,42 @@ from hacore.core.protocol.requests import (
     Unavailable,
 )
 
-_ROOT_GROUP, _SOCKET = "/sys/fs/cgroup", "/run/docker.sock"
-_WORDS = side_effects.split_words("/usr/bin/docker run --rm image")
 
+class SideEffects(SideEffectHost):
+    """The containers and mounts of a node, and the footprints of its services. All of them end with the boot."""
 
-class ContainerEngine:
-    """The containers of the services in ``running``, and the records that a real driver keeps of their starts.
+    def __init__(self) -> None:
+        self.present: dict[str, str] = {}
+        """Each side effect, with the service that has really created it; "" if it is unrelated."""
+        self.upcoming: list[str] = []
+        """Unrelated side effects that appear during the next start."""
+        self._footprints: dict[tuple[str, object], Footprint] = {}
+        """By part and group, because all groups have parts with the same ids."""
 
-    While the engine is unreachable, the service's own process, the engine's client, has ended. Only the attribution of
-    side effects then shows that the service has not.
-    """
+    def end_all(self) -> None:
+        self.present.clear()
+        self._footprints.clear()
 
-    def __init__(self, running: Collection[str]) -> None:
-        self._running = running
-        self._containers: dict[str, tuple[SideEffect, float]] = {}
-        """By service, each with its start time. Only the order of times matters, so they count the starts."""
-        self._records: dict[str, Record] = {}
-        self._starts = 0
+    def read(self, part: Part) -> Footprint:
+        return self._footprints.get((part.sid, part.config.get("part_of")), Footprint())
 
-    def has_container(self, sid: str) -> bool:
-        return sid in self._running and sid in self._containers
+    def read_all(self) -> Iterable[Footprint]:
+        return self._footprints.values()
 
-    def record_start(self, sid: str) -> None:
-        """Create the container of a service that has just been started, and record what has appeared."""
-        record = self._records[sid] = Record("", self._starts, set(), [], hands_over=True, engine=_SOCKET)
-        self._starts += 1
-        group = f"{_ROOT_GROUP}/system.slice/docker-{self._starts}.scope"
-        self._containers[sid] = SideEffect("control group", group), self._starts
-        record.appeared = list(side_effects.find_suspects(self._observe_scene(sid)).items())
+    def write(self, part: Part, footprint: Footprint) -> None:
+        self._footprints[part.sid, part.config.get("part_of")] = footprint
 
-    def find_remains(self, sid: str) -> set[SideEffect]:
-        """Return the containers that keep a service on the node, after its client has ended."""
-        return side_effects.find_remains(self._observe_scene(sid), StopBeginning())
+    def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
+        return Baseline(0.0, {*self.present}, [])
 
-    def find_remains_of_kill(self, sid: str) -> set[SideEffect]:
-        """Return the same after a stop that has found no client, and so could not end the container."""
-        stop = side_effects.begin_stop(self._observe_scene(sid), has_processes=False, is_attached=False)
-        self._records[sid], stop = side_effects.discount_stop(self._records[sid], stop)
-        return side_effects.find_remains(self._observe_scene(sid), stop)
+    def list_newer(self, baseline: Baseline) -> dict[str, bool]:
+        return {name: True for name in self.present if name not in baseline.names}
 
-    def _observe_scene(self, sid: str) -> Scene:
-        users = [user for user in self._containers if user in self._running]
-        record, survey = self._records[sid], Survey({}, dict(self._containers[user] for user in users))
-        new = side_effects.drop_explained(side_effects.find_newer(record, _WORDS, survey), record.managed, _ROOT_GROUP)
-        return Scene(record, _WORDS, new, {user: self._records[user] for user in users if user != sid})
+    def find_held(self, names: Collection[str]) -> dict[str, Leftover]:
+        return {name: Leftover(f"it still holds {name}") for name in names if name in self.present}
+
+    def check_starters(self, names: Collection[str]) -> Starters:
+        return Starters(())
 
 
 BOOT_S = 2.0
@@ -217,9 +211,11 @@ class Node:
     """When a call to the store last timed out or was refused."""
     kills_s: list[float] = field(default_factory=list)
     """When the LRM or the multiplexer was killed."""
+    side_effects: SideEffects = field(default_factory=SideEffects)
 
-    def __post_init__(self) -> None:
-        self.engine = ContainerEngine(self.running)
+    def has_remains(self, sid: str) -> bool:
+        """Whether something of the service runs here that its own probe does not find."""
+        return sid in self.survivors or sid in self.side_effects.present.values()
 
     @property
     def boot_id(self) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, Commands, Resource, dump, parse
+from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import JSON
@@ -121,6 +122,11 @@ class Operator:
         if resource:
             resource.state = state
             self.configure(sid, resource)
+
+    def dismiss(self, *names: str) -> None:
+        """Dismiss side effects for all services that are warned about them."""
+        unowned = unowned_of(self.cluster.store.read(("",)))
+        self.cluster.write(RESOURCES, dump(add_dismissals(self.resources, unowned, names)))
 
     def _run_service_command(self, sid: str, verb: str, *args: str) -> None:
         if verb in {"migrate", "relocate", "stop"}:

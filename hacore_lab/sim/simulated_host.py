@@ -20,7 +20,6 @@ from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.evidence.observations import (
-    Leftover,
     MainProcess,
     Observations,
     PackageActivity,
@@ -33,7 +32,6 @@ from hacore.core.evidence.observations import (
     Units,
     Unknown,
 )
-from hacore.core.evidence.side_effects import SideEffect
 from hacore.core.evidence.storage import Barriers, find_pending_writes
 from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_own_parts, list_relevant
 from hacore.core.operations.driver import (
@@ -258,7 +256,7 @@ class Replicas:
 
 
 _NO_HOME = Path()
-_NO_STARTERS = Starters((), ())
+_NO_STARTERS = Starters(())
 _RUNS = (MainProcess(is_alive=True),)
 _HAS_ENDED = (Processes(""),)
 _NO_ANSWER = (Unknown("its manager does not answer"),)
@@ -296,21 +294,16 @@ def _find_service(sid: str, config: Config) -> str:
     return str(config.get("part_of", sid))
 
 
-def _report_remains(remains: Iterable[SideEffect]) -> Observations:
-    """Return the observations of a service whose own processes have ended."""
-    return (*_HAS_ENDED, *(Leftover(f"it has left {found}") for found in sorted(remains)))
-
-
 class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     """The driver of all types."""
 
     def __init__(self, sim: SimulatorCore, node: Node) -> None:
         super().__init__(_NO_HOME, node.name)
         self._sim, self._services, self._machine = sim, sim.services, node
-        self._engine = node.engine
 
     stop_timeout_s = 0.0
     can_continue_elsewhere = False
+    runs_commands = True
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -329,15 +322,13 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
             return _NO_STARTERS
         parts = list_own_parts(_WRAPPER, _LINKS)
         advice = find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
-        return Starters((), advice.found, commands=advice.commands)
+        return Starters(advice.found, commands=advice.commands)
 
     def observe(self, sid: str, config: Config) -> Observations:
         service = _find_service(sid, config)
         if service in self._services.unresponsive:
             return _NO_ANSWER
         if self._services.is_hidden(self.node, service):
-            if self._engine.has_container(service):
-                return _report_remains(self._engine.find_remains(service))
             return (Report("stopped"),)
         return self._observe_processes(service, sid)
 
@@ -355,20 +346,18 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)
-        was_running = self._services.is_running(self.node, service)
         self._services.driver_calls["start", self.node, service, sid] += 1
         self._services.start(self.node, service, sid)
-        if not was_running:
-            self._engine.record_start(service)
+        effects = self._machine.side_effects
+        effects.present |= dict.fromkeys(effects.upcoming, "")
+        effects.upcoming.clear()
+        if service in self._services.leaking:
+            effects.present[self._services.leaking[service]] = service
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         service = _find_service(sid, config)
         if self._services.is_hidden(self.node, service):
-            if not self._engine.has_container(service):
-                return _NO_ANSWER
-            if remains := self._engine.find_remains_of_kill(service):
-                return _report_remains(remains)
-            self._machine.survivors.add(service)  # hacore has overlooked its container
+            return _NO_ANSWER
         self._services.driver_calls["stop", self.node, service, sid] += 1
         self._services.stop(self.node, service, sid)
         return self._observe_processes(service, sid)
@@ -472,7 +461,7 @@ class SimulatedHost(ServiceHost):
         self._sim, self._node, self._driver = sim, node, driver(sim, node)
         self._replicas = replicas
         self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
-        self.started = _Records(sim, node.name)
+        self.started, self.side_effects = _Records(sim, node.name), node.side_effects
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         if (parts := list_parts(sid)) == (sid,):

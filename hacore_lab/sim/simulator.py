@@ -187,10 +187,17 @@ class Simulator(SimulatorCore):
         node.operations.clear()
         node.pending_writes.clear()
         node.survivors.clear()
+        node.side_effects.end_all()
         node.reset_reasons = ()
         node.hanging &= {STATE_DISK}
         self.services.end_all(name)
         node.copies, node.autostart = node.autostart, set()
+
+    def end_leak(self, sid: str) -> None:
+        """Remove the containers that a service has left, and let its starts leave none any more."""
+        container = self.services.leaking.pop(sid, "")
+        for node in self.nodes.values():
+            node.side_effects.present.pop(container, None)
 
     def pause(self, process: SimProcess, duration_s: float) -> None:
         """Send SIGSTOP to a process, and SIGCONT later."""

@@ -97,7 +97,7 @@ class SafetyChecker:
 
     def on_service_running(self, node: Node, sid: str) -> None:
         others = [other for other in self.sim.nodes.values() if other is not node]
-        if owners := [other.name for other in others if sid in other.running or sid in other.survivors]:
+        if owners := [other.name for other in others if sid in other.running or other.has_remains(sid)]:
             self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
         if writers := [other.name for other in others if sid in other.pending_writes]:
             self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")

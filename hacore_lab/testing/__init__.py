@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
 from hacore.core.operations.searches import shows_copy
@@ -20,16 +21,22 @@ class ServiceBrokenError(ServiceError):
 class ServiceCalls:
     """Calls drivers through the verdicts of a node, but without a worker, its retries and its start records.
 
-    Each method takes the id and the configuration of a service, and may raise ServiceError.
+    Each method takes the id and the configuration of a service, and may raise ServiceError. The key ``holds`` of a
+    configuration stands for the service's declaration.
     """
 
     def __init__(self, home: Path, node: str) -> None:
         self._host = LocalHost(home, node)
         self.home, self.node = self._host.home, node
 
+    def _open(self, sid: str, config: Config) -> Service:
+        settings = dict(config)
+        holds = settings.pop("holds", ())
+        return Service(self._host, sid, settings, holds)
+
     def probe(self, sid: str, config: Config) -> bool:
         """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""
-        found = Service(self._host, sid, config).observe(Context())
+        found = self._open(sid, config).observe(Context())
         if found.state == "broken":
             raise ServiceBrokenError(found.decisive.explain())
         if found.state == "unknown":
@@ -43,31 +50,37 @@ class ServiceCalls:
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the processes whose exit makes a probe due at once."""
-        return Service(self._host, sid, config).observe(Context()).list_main_pids()
+        return self._open(sid, config).observe(Context()).list_main_pids()
 
     def start(self, sid: str, config: Config) -> None:
         """Start all parts, without waiting for the health checks that some bring along."""
-        service = Service(self._host, sid, config)
+        service = self._open(sid, config)
         service.start()
         for part in service.parts:
             if service.is_group and not self._host.started.is_part_started(part):
                 service.restart_parts(part.sid)
 
+    def list_side_effects(self, sid: str, config: Config) -> list[str]:
+        """End the start as a worker's probe does, and return what has appeared meanwhile and would be a warning."""
+        service = self._open(sid, config)
+        appeared = service.update_side_effects(service.observe(Context()))
+        return list_unexplained(sorted(appeared), service.footprints.holds, ())
+
     def adopt(self, sid: str, config: Config) -> None:
-        service = Service(self._host, sid, config)
+        service = self._open(sid, config)
         service.adopt(service.observe(Context()))
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        Service(self._host, sid, config).stop(timeout_s)
+        self._open(sid, config).stop(timeout_s)
 
     def kill(self, sid: str, config: Config) -> None:
-        Service(self._host, sid, config).kill()
+        self._open(sid, config).kill()
 
     def check_containment(self, sid: str, config: Config) -> Containment:
-        return Service(self._host, sid, config).check_containment()
+        return self._open(sid, config).check_containment()
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        return Service(self._host, sid, config).check_starters()
+        return self._open(sid, config).check_starters()
 
     def __getattr__(self, method: str) -> Any:
         """Return any other method of the service's driver."""

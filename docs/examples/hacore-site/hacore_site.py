@@ -31,7 +31,7 @@ class SiteDriver(ServiceDriver):
         return Uses()  # it only reads, so other services may serve the same directory
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        return Starters(checked=(), found=())
+        return Starters(found=())
 
     def observe(self, sid: str, config: Config) -> Observations:
         return ProcessDriver(self.home, self.node).observe(sid, {})

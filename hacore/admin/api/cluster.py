@@ -137,6 +137,7 @@ class Cluster(StoreConnection):
     start = edits.start
     restart = edits.restart
     stop = edits.stop
+    dismiss = edits.dismiss
     migrate = control.migrate
     relocate = control.relocate
     cancel_migration = control.cancel_migration

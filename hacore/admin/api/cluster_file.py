@@ -41,7 +41,7 @@ from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
 
-SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS)
+SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", *MEMBER_LISTS, "holds")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 SETTING_TYPES = {
     **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},

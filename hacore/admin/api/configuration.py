@@ -32,6 +32,7 @@ from msgspec.structs import asdict, replace
 
 from hacore.admin.api.arguments import convert_argument, get_configured, refuse_group_member, require_member
 from hacore.admin.api.cluster_file import Difference, find_differences, format_key, mask_tables, to_tables
+from hacore.admin.api.holds import check_holds
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.conditions import Condition, WarningCode, refuse_failures
@@ -223,7 +224,10 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 
 TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (*SERVICE_SETTINGS, *TYPE_SETTINGS, *MEMBER_LISTS, "settings", "secrets", "health", "member_health")
+_OPTION_NAMES = (
+    *(*SERVICE_SETTINGS, *TYPE_SETTINGS, *MEMBER_LISTS),
+    *("settings", "secrets", "health", "member_health", "holds"),
+)
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
@@ -575,8 +579,9 @@ class ChangeChecks:
         newly_managed = set(list_newly_managed(revision))
         self._couplings = None  # after a conflict, there may be other services
         for sid, resource in new.services.items():
-            if sid in newly_managed or sid not in old.services or old.services[sid].config != resource.config:
-                key = repr((sid, resource.config))
+            before, definition = old.services.get(sid), (resource.config, resource.holds)
+            if sid in newly_managed or before is None or (before.config, before.holds) != definition:
+                key = repr((sid, definition))
                 if key not in self._warnings:
                     self._warnings[key] = tuple(self._check_service(revision, sid, is_new=sid in newly_managed))
                 yield from self._warnings[key]
@@ -592,6 +597,7 @@ class ChangeChecks:
         old, services = revision.old.services.get(sid), revision.new.services
         with self._locate("services", sid, "config"):
             check_definitions(sid, services[sid], old)
+            check_holds(sid, services[sid])
         if is_new and self._node in {"", services[sid].node}:
             yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
         if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
@@ -613,7 +619,8 @@ class ChangeChecks:
 
 def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
     """Whether the service is managed, and gets another unit, address or the like."""
-    return new.state != "ignored" and not describe_service(sid, old.config).includes(describe_service(sid, new.config))
+    has_all = describe_service(sid, old.config).includes(describe_service(sid, new.config))
+    return new.state != "ignored" and not (has_all and {*new.holds} <= {*old.holds})
 
 
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
@@ -642,7 +649,7 @@ def check_new_service(
 
     risk = ""
     try:
-        service = open_service(sid, resource.config, home, node)
+        service = open_service(sid, resource.config, home, node, resource.holds)
         if refusal := service.check_starters().explain(sid, nodes):
             raise RefusedError(refusal)
         risk = check_recovery(service)

@@ -29,8 +29,8 @@ from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
 from hacore.services import ServiceError
+from hacore.services.engines import check_starters
 from hacore.services.local_host import open_service
-from hacore.services.starters import check_machine
 
 WRITE_PROBES = 5
 FENCE_STATUS_TIMEOUT_S = 10.0
@@ -152,7 +152,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     """Search for anything else that would start a service here, so that it could run twice, and for local data."""
     for sid, resource in resources_of(snapshot).items():
         try:
-            service = open_service(sid, resource.config, state_path(directory, node), node)
+            service = open_service(sid, resource.config, state_path(directory, node), node, resource.holds)
             search, risk = service.check_starters(), configuration.check_recovery(service)
         except ServiceError as problem:
             yield Condition(
@@ -171,7 +171,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             )
     for conflict in configuration.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
         yield Condition(WarningCode.SERVICE_DISK_CONFLICT, "", conflict, configuration.DISK_ADVICE)
-    for starter in check_machine().found:
+    for starter in check_starters().found:
         fix = "do that if it belongs to a service of hacore, which could run twice"
         yield Condition(WarningCode.AUTOSTART_FOUND, "", starter, fix)
 

@@ -62,6 +62,7 @@ from hacore.core.documents.schema import (
     dump,
     status_of,
 )
+from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError, WaitTimeoutError
 from hacore.core.evidence.detached_parts import assign_roles
 from hacore.core.manager.admission import apply_admitted
@@ -579,6 +580,22 @@ def stop(cluster: StoreConnection, sid: str, *, member: str | None = None, dry_r
 
     revision = write_configuration(cluster, request_stop, dry_run=dry_run)
     return _conclude(cluster, revision, partial(goals.reach_state, sid, revision.new.services[sid].state))
+
+
+def dismiss(cluster: StoreConnection, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
+    """Declare that side effects, such as ``mount:/backup``, belong to none of the services that are warned about them.
+
+    Returns these services. Raises NotFoundError for a name that is in no warning.
+    """
+
+    def note(snapshot: Snapshot, old: Configuration) -> Configuration:
+        unowned = unowned_of(snapshot)
+        if unknown := {*names}.difference(*(found.names for found in unowned.values())):
+            raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
+        return old._replace(services=add_dismissals(old.services, unowned, names))
+
+    revision = write_configuration(cluster, note, dry_run=dry_run)
+    return sorted(sid for sid, resource in revision.new.services.items() if resource != revision.old.services[sid])
 
 
 # ---------------------------------------------------------------------------------------------- removing a service

@@ -39,6 +39,7 @@ SECTIONS = {
         "start": LazyCommand("service_commands:start", _RUN),
         "stop": LazyCommand("service_commands:stop", _RUN),
         "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
+        "dismiss": LazyCommand("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
         "remove": LazyCommand("service_commands:remove", "Take a service out of management."),
         "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
         "config": LazyCommand("service_commands:config", "Show the configuration of all services."),

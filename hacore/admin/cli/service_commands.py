@@ -77,6 +77,14 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         help='All members whose failure or stop leaves the others running; "" for none (groups only).',
     ),
     click.option(
+        "--holds",
+        multiple=True,
+        metavar="KIND:NAME",
+        callback=lambda _, __, names: [*filter(None, names)] if names else None,
+        help="A container:NAME, guest:NAME, mount:/DIR or address:IP that its commands create, and whose end a stop "
+        'awaits; or "nothing". Repeat the option for each; "" removes all.',
+    ),
+    click.option(
         "--set",
         "settings",
         multiple=True,
@@ -386,6 +394,24 @@ def stop(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> N
     """
     stopped = open_cluster().stop(sid, member=member, dry_run=dry_run)
     report_change(stopped, f"{_name_subject(sid, member)}: requested state stopped", wait_s, dry_run=dry_run)
+
+
+@click.command(short_help="Declare that a mount or container belongs to no service.")
+@click.argument("names", metavar="KIND:NAME...", nargs=-1, required=True)
+@dry_run_option
+def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
+    """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
+
+    These services can then move again. If it does belong to one of them, that service may run twice after a move, so
+    declare it instead: `hacore set SERVICE --holds KIND:NAME`.
+
+    \b
+    Example:
+      hacore dismiss mount:/mnt/backup
+    """
+    released = open_cluster().dismiss(names, dry_run=dry_run)
+    verb = "would be" if dry_run else "is"
+    click.echo(f"{' and '.join(names)} {verb} dismissed for {', '.join(released)}")
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.

@@ -14,6 +14,7 @@ CONTRIBUTING.md.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
@@ -39,6 +40,7 @@ from hacore.core.documents.node_reports import (
     describe_doubtful_start,
 )
 from hacore.core.documents.schema import UNREADABLE, format_memory, members_of, settings_of
+from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.etcd_verdicts import (
     MemberVerdict,
@@ -257,6 +259,8 @@ class WarningCode(StrEnum):
     """The service is down or a request waits, because of an operation such as a backup or a package upgrade."""
     SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service has a lock that no running operation holds, so it is left alone."""
+    SIDE_EFFECT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """Something that no service owns [appeared during its start](resources.md#side-effects), so it cannot move."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service should leave its node, and the last attempt has failed."""
     MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
@@ -403,6 +407,7 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from _check_rules(view)
     for sid, service in view.services.items():
         yield from _check_service(view, sid, service)
+    yield from _check_side_effects(view)
     yield from _check_node_reports(view)
     yield from _check_leases(view)
     yield from _check_authority(view)
@@ -1026,6 +1031,17 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
     if service.unmonitored == "no process":
         problem = f"{sid} is not monitored, because it has no process"
         yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-cmd COMMAND`")
+
+
+def _check_side_effects(view: ClusterView) -> Iterator[Condition]:
+    for sid, found in unowned_of(view.snapshot).items():
+        node, names = found
+        problem = f"{found.describe(sid)}, so {sid} leaves {node} only if that node is reset or switched off"
+        options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
+        remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
+        if not view.is_online(node):
+            remedy += f"; if {node} is powered off, run `hacore fencing confirm {node}`"
+        yield Condition(WarningCode.SIDE_EFFECT, sid, problem, remedy)
 
 
 def _check_node_reports(view: ClusterView) -> Iterator[Condition]:

@@ -22,6 +22,7 @@ from hacore.core.documents.schema import (
     member_key,
     parse_memory,
 )
+from hacore.core.documents.unowned import Unowned, list_declared, select_unowned
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
 from hacore.core.protocol.requests import WHOLE, Busy, Health, Job, Outcome, Problem, Purpose
@@ -125,6 +126,18 @@ class NodeDuties:
         """The request ids of the live moves that the host must abort."""
         return frozenset(it.request_id for _, it in self.local_records if it.state == "migrate" and it.cancellation)
 
+    @cached_property
+    def _declared(self) -> Collection[str]:
+        return list_declared(self.resources, self.node)
+
+    def find_unowned(self, appeared: Mapping[str, Sequence[str]]) -> dict[str, Unowned]:
+        """Return the services that these side effects keep on this node."""
+        return select_unowned(self.node, appeared, self.status.services, self.resources)
+
+    def _list_unrelated(self, sid: str) -> tuple[str, ...]:
+        declared = (name for name in self.lrm_status.side_effects.get(sid, ()) if name in self._declared)
+        return *self.resource_or_default(sid).dismissed, *declared
+
     def is_fence_requested(self) -> bool:
         return self.status.nodes.get(self.node) == "fence" or any(
             record.state == "fence" for _, record in self.local_records
@@ -206,6 +219,8 @@ class NodeDuties:
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
             optional_members=tuple(resource.optional_members),
             stopped_members=tuple(resource.stopped_members),
+            holds=tuple(resource.holds),
+            unrelated=self._list_unrelated(sid),
         )
 
     def find_pool(self, job: Job) -> Pool:
@@ -251,9 +266,10 @@ class NodeDuties:
             if entry.proposal_id and sid not in dict(self.local_records)
         ]
         return proposed + [
-            Job(record.request_id, sid, record.state, self.resources[sid].config, here=False)
+            Job(record.request_id, sid, record.state, resource.config, here=False, holds=tuple(resource.holds))
             for sid, record in sorted(self.status.services.items())
-            if record.state == "new" and not record.arrived and record.node != self.node and sid in self.resources
+            if record.state == "new" and not record.arrived and record.node != self.node
+            if (resource := self.resources.get(sid))
         ]
 
     def is_managed(self, sid: str) -> bool:
@@ -300,6 +316,9 @@ class NodeDuties:
         """Return why the documents require a reset of this node, whatever is declared for its services."""
         unreadable = [sid for sid, record in self.records if record.state == UNREADABLE and sid not in stopped]
         reasons = [f"{sid} has an invalid record or configuration" for sid in unreadable]
+        # Also for a service that is stopped: the master relies on the reset if another service is active here.
+        unowned = self.find_unowned(self.lrm_status.side_effects)
+        reasons += (found.describe(sid) for sid, found in unowned.items())
         # A mark does not show its cause, which may be `hacore fencing off` or a service that cannot be stopped.
         if self.is_fence_requested():
             reasons.append("a node that is marked for fencing is always reset")
@@ -324,6 +343,8 @@ class NodeDuties:
             is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
             optional_members=tuple(resource.optional_members),
             stopped_members=tuple(resource.stopped_members),
+            holds=tuple(resource.holds),
+            unrelated=self._list_unrelated(sid),
         )
 
     def resource_or_default(self, sid: str) -> Resource:
@@ -357,11 +378,12 @@ class StatusChanges:
     cleared: dict[str, list[str]] = field(default_factory=dict)
     health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
     start_ids: dict[str, str] = field(default_factory=dict)
+    side_effects: dict[str, list[str]] = field(default_factory=dict)
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
-        reports = self.exits, self.problems, self.busy, self.cleared, self.health
+        reports = self.exits, self.problems, self.busy, self.cleared, self.health, self.side_effects
         return any((self.results, self.start_ids, self.progress, *reports))
 
     def get_version(self, key: str, duties: NodeDuties) -> int:
@@ -426,6 +448,20 @@ class StatusChanges:
         if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
             self.busy[outcome.sid] = outcome.busy
 
+    def get_side_effects(self, duties: NodeDuties) -> dict[str, list[str]]:
+        """Return ``LrmStatus.side_effects``, published or not."""
+        return duties.lrm_status.side_effects | self.side_effects
+
+    def record_side_effects(self, outcome: Outcome, duties: NodeDuties) -> None:
+        """Keep what the last probe has found, unless it could not find out."""
+        known = self.side_effects.get(outcome.sid, duties.lrm_status.side_effects.get(outcome.sid, []))
+        if outcome.side_effects is not None and list(outcome.side_effects) != known:
+            self.side_effects[outcome.sid] = list(outcome.side_effects)
+
+    def withdraw_side_effects(self, duties: NodeDuties) -> None:
+        """Withdraw the published side effects, because the node has booted since."""
+        self.side_effects = {sid: [] for sid in duties.lrm_status.side_effects} | self.side_effects
+
     def record_health(self, outcome: Outcome, duties: NodeDuties) -> None:
         record = duties.status.services.get(outcome.sid)
         if record and record.node == duties.node and outcome.health != self.get_health(record.request_id, duties):
@@ -450,7 +486,7 @@ class StatusChanges:
         versions, busy, health = old.versions | self.versions, old.busy | self.busy, old.health | self.health
         exits = sorted((Counter(old.exits) + self.exits).items())
         problems = sorted((old.problems | dict.fromkeys(self.obsolete_problems) | self.problems).items())
-        cleared = sorted((old.cleared | self.cleared).items())
+        cleared, side_effects = sorted((old.cleared | self.cleared).items()), self.get_side_effects(duties)
         return LrmStatus(
             mode,
             generation,
@@ -460,6 +496,7 @@ class StatusChanges:
             versions={key: versions[key] for key in duties.version_keys if versions.get(key)},
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
+            side_effects={sid: side_effects[sid] for sid, _ in local if side_effects.get(sid)},
             busy={sid: lock for sid, _ in local if (lock := busy.get(sid))},
             start_ids={sid: id_ for sid, id_ in (old.start_ids | self.start_ids).items() if sid in duties.required_by},
             cleared={sid: ids for sid, ids in cleared if sid in duties.ordered_starts.requests},

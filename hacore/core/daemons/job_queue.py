@@ -293,6 +293,7 @@ class JobQueue:
             self.workers.record_end(outcome)
             self.changes.record_problem(job, outcome, duties)
             self.changes.record_lock(outcome, duties)
+            self.changes.record_side_effects(outcome, duties)
             self.changes.record_start(outcome, duties, now_s)
             self.retries.record_outcome(outcome, now_s)
             self.start_gate.record_outcome(job, outcome, duties)

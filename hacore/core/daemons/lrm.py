@@ -213,6 +213,7 @@ class Lrm(Daemon):
             excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
             self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
+            self.shutdown.observe_unowned(self.duties, self.jobs.changes.get_side_effects(self.duties), self.signals)
             self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
@@ -285,6 +286,7 @@ class Lrm(Daemon):
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.view.snapshot, lrm_key(self.node), self.node):
             self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
+            self.jobs.changes.withdraw_side_effects(self.duties)
         self.jobs.report_shutdown_stops(self.duties)
         self.jobs.workers.outcomes = ()
 
@@ -386,7 +388,7 @@ class Lrm(Daemon):
 
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
-        return must_move and not self.shutdown.has_drain_failed
+        return (must_move or self.shutdown.awaits_operator) and not self.shutdown.has_drain_failed
 
     def _shows_earlier_shutdown(self) -> bool:
         return self.duties.lrm_status.is_stop_overdue and not self.shutdown.is_stop_overdue

@@ -10,6 +10,7 @@ from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed
 from hacore.core.protocol.requests import Job, Purpose, Snapshot
+from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_GUARD_ATTEMPTS = 3
 """For how many rounds an unguarded LRM that shuts down tries to reach the store, its watchdog and its lock."""
@@ -26,6 +27,8 @@ class LrmShutdown:
         """Whether the services can no longer move away."""
         self.is_stop_overdue = False
         """Whether a stop has kept stopped services waiting. The node may never leave, so they must move away."""
+        self.awaits_operator = False
+        """Whether a service must not be stopped for a failover, because of a side effect that no service owns."""
         self._delayed_since_s = inf
         """Since when a stopped service waits for another stop, without a drain in progress."""
         self._patience_s = timing.lock_ttl_s
@@ -73,12 +76,17 @@ class LrmShutdown:
             self._moved_s = self._delayed_since_s = inf
             self._patience_s = min(2 * self._patience_s, self._timing.max_start_pause_s)
 
+    def observe_unowned(self, duties: NodeDuties, appeared: Mapping[str, list[str]], signals: Collection[str]) -> None:
+        """Drain the node, instead of stopping a service that the master would not start elsewhere."""
+        states = {duties.status.services[sid].state for sid in duties.find_unowned(appeared)}
+        self.awaits_operator = not (duties.policy_freezes(signals) or states.issubset(INACTIVE_STATES))
+
     def observe_drain(self, snapshot: Snapshot, duties: NodeDuties, running: Mapping[str, Job], now_s: float) -> None:
         """Give up the moves if they have stalled or have no target, according to the last documents, however old."""
         failed = {sid for sid, record in duties.local_records if record.failed_target}  # retries are no progress
         moves = (job for job in running.values() if job.state in {"migrate", "relocate"})
         is_moving = any(not job.tries and job.sid not in failed for job in moves)
-        self._moved_s = now_s if is_moving else min(self._moved_s, now_s)
+        self._moved_s = now_s if is_moving or self.awaits_operator else min(self._moved_s, now_s)
         has_target = any(
             state == "online" and not has_departed(snapshot, node) and lrm_of(snapshot, node).mode != "shutdown"
             for node, state in status_summary_of(snapshot).nodes.items()

@@ -89,6 +89,7 @@ class Worker(StateMachine):
             is_updated=self.is_updated,
             is_resumed=self.is_resumed,
             is_core_intact=self.is_core_intact,
+            side_effects=self.observation.side_effects,
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:

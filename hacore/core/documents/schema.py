@@ -176,6 +176,13 @@ _ISOLATION_POLICIES = {
 }
 
 
+NOTHING = "nothing"
+"""In ``holds``: the service calls an engine or ``mount``, but nothing is left of that after its stop."""
+_HOLD_PATTERN = re.compile(
+    rf"{NOTHING}|(container|guest):[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+"
+)
+
+
 class ServiceConfig(msgspec.Struct):
     """The configuration of a service, as operators see it. The fields are the keys of ``hacore config --json``."""
 
@@ -225,6 +232,10 @@ class ServiceConfig(msgspec.Struct):
     """The names of the group's members whose failure or stop leaves all other members running."""
     stopped_members: list[str] = []
     """The names of the members that must not run. Unless such a member is optional, neither do those after it."""
+    holds: list[str] = []
+    """What it holds outside its processes, such as ``container:web``; or NOTHING. A stop waits for their end."""
+    dismissed: list[str] = []
+    """The side effects that an operator has declared not to belong to it: see hacore.core.documents.unowned."""
 
 
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
@@ -254,6 +265,12 @@ class Resource(ServiceConfig, omit_defaults=True):
         for name, setting in _SERVICE_LIMITS:
             setting.check(name, getattr(self, name))
         parse_memory(self.memory or "0")
+        for name in self.holds:
+            if not _HOLD_PATTERN.fullmatch(name):
+                raise ValueError(
+                    f"holds has '{name}'; write container:NAME, guest:NAME, mount:/DIRECTORY, address:IP, "
+                    f"unit:NAME.service or {NOTHING}"
+                )
 
     def is_safe_to_kill(self, settings: Settings) -> bool:
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""
@@ -433,6 +450,8 @@ class LrmStatus(msgspec.Struct):
     """Whether a stop blocks the node's shutdown. It then gets no services, even while its mode is active for a thaw."""
     start_ids: dict[str, str] = {}
     """By service that others require: a text that changes with each of its starts here."""
+    side_effects: dict[str, list[str]] = {}
+    """By service: what has appeared on this node during its starts. See hacore.core.documents.unowned."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""

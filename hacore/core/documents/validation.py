@@ -158,6 +158,7 @@ _LRM_STATUS = DocumentType(
         ("busy",),
         ("cleared",),
         ("start_ids",),
+        ("side_effects", "*"),
         ("holders",),
         ("not_running",),
         ("health", "*"),

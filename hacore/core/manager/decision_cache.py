@@ -38,6 +38,7 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.documents.service_facts import Describer, collect_facts, get_facts_basis
+from hacore.core.documents.unowned import Unowned, join_unowned
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, make_budget
@@ -189,9 +190,10 @@ class DecisionCache(DocumentCache):
         settings = self.read(snapshot, SETTINGS, settings_of)
         resources = self._read_service_settings(snapshot)
         usage = dynamic if settings.scheduler == "dynamic" else None
-        busy = self._find_busy(snapshot, status)
+        busy, unowned = self._find_busy(snapshot, status), self.find_unowned(snapshot, status)
         # Whole documents are compared, so that a filter may use any setting.
-        basis = (rules, settings, resources, static, budget, usage, recent_failures, checks, online, draining, busy)
+        reports = (checks, busy, unowned)
+        basis = (rules, settings, resources, static, budget, usage, recent_failures, online, draining, reports)
         cached_basis, placement = self._placement
         if basis == cached_basis:
             placement.update(status.services)
@@ -207,10 +209,16 @@ class DecisionCache(DocumentCache):
             checks=checks,
             draining=draining,
             busy=busy,
+            unowned=unowned,
             version=placement.version + 1,
         )
         self._placement = basis, placement
         return placement
+
+    def find_unowned(self, snapshot: Snapshot, status: Status) -> dict[str, Unowned]:
+        """The services that side effects keep on their node. Raises DocumentError."""
+        lrms = {node: self.lrm(snapshot, node) for node in status.nodes}
+        return join_unowned(lrms, status.services, self.resources(snapshot))
 
     def _find_busy(self, snapshot: Snapshot, status: Status) -> dict[str, Busy]:
         """Return the locks that nodes in operation report for their own services."""

@@ -36,6 +36,7 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.documents.service_facts import Describer, collect_named_facts
+from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache
@@ -429,6 +430,7 @@ def _answer_requests(
         mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
         new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results}, versions)
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
+        new.side_effects = old.side_effects
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = PRESENCE_REPORT.read(snapshot, node)
@@ -526,12 +528,19 @@ def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:
 
 def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] = UNSTABLE_STATES) -> None:
     """Raise RefusedError while it is unknown where the service runs, or whether its node guards it."""
+    _check_side_effects(snapshot, sid)  # otherwise it could be added on another node
     record = status_of(snapshot).services.get(sid)
     if record and record.state in unstable_states:
         raise RefusedError(f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)")
 
 
+def _check_side_effects(snapshot: Snapshot, sid: str) -> None:
+    if found := unowned_of(snapshot).get(sid):
+        raise RefusedError(f"{sid} must stay managed on its node, because {found.describe(sid)}; {found.advice}")
+
+
 def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
+    _check_side_effects(snapshot, sid)
     status = status_of(snapshot)
     record = status.services.get(sid)
     is_moved_by_hand = status.disarm is not None and status.disarm.mode == "ignore"

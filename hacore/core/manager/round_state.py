@@ -32,12 +32,14 @@ from hacore.core.documents.schema import (
     settings_of,
     working_copy,
 )
+from hacore.core.documents.unowned import Unowned
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement, may_be_evicted
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Match
+from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
 MAX_REFUSALS = 10
 NO_LRM = LrmStatus()
@@ -126,6 +128,10 @@ class RoundState:
     restarting: set[str] = field(default_factory=set)
     """The dependents whose stop has just succeeded. They keep their memory: see
     :mod:`hacore.core.manager.dependencies`."""
+    unowned: Mapping[str, Unowned] = field(default_factory=dict)
+    """By service: the side effects that keep it on its node."""
+    unguarded: frozenset[str] = frozenset()
+    """Those of these services whose node may have closed its watchdog."""
     holders: set[str] = field(default_factory=set)
     """Nodes that were found in this round to have a service that was moved there without hacore."""
     new_failures: set[NodeFailure] = field(default_factory=set)
@@ -222,7 +228,21 @@ class RoundState:
         """Prepare for the steps of services: everything that all of them depend on is final now."""
         disarm = self.status.disarm and replace(self.status.disarm)
         basis = (self.tables["service"], self.rules, self.settings, disarm, self.status.held_back, self.due_stops)
-        self.cache.set_skip_basis(basis)
+        self.unowned = self.cache.find_unowned(self.snapshot, self.status)
+        released = {node for node in {found.node for found in self.unowned.values()} if not self._is_guarded(node)}
+        self.unguarded = frozenset(sid for sid, found in self.unowned.items() if found.node in released)
+        self.cache.set_skip_basis((*basis, self.unowned, self.unguarded))
+
+    def _is_guarded(self, node: str) -> bool:
+        """Whether the node is reset before its lock ends.
+
+        The lock alone does not show that: an LRM closes its watchdog first, and may then fail to release the lock. But
+        it does not close it while a service that it has answered for is active, unless it has published its exit.
+        """
+        lrm, lock = self.lrm(node), Lock.from_document(self.snapshot[agent_lock_key(node)])
+        answered = (it for it in self.status.services.values() if it.node == node and it.request_id in lrm.results)
+        has_active = any(record.state not in INACTIVE_STATES for record in answered)
+        return lock.owner == node and lrm.mode in {"active", "maintenance"} and has_active
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""

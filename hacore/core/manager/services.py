@@ -65,6 +65,11 @@ class ServiceStep:
     def requested_state(self) -> str:
         return self.round_state.get_requested_state(self.sid)
 
+    @property
+    def may_outlast_fencing(self) -> bool:
+        """Whether a side effect of the service may survive, because its node would be fenced without a reset."""
+        return self.sid in self.round_state.unguarded and not self.condition.powered_off
+
     def is_commanded_to(self, verb: str) -> bool:
         """Whether the pending command is ``verb``, to an online node other than the service's own."""
         return (
@@ -177,9 +182,10 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
         case.old.running and not (case.old.failed_nodes or case.old.failed_cycles or case.old.released_by)
     ),
     table.NODE_ONLINE: lambda case: case.condition.online,
-    table.NODE_LOST: lambda case: case.condition.lost,
+    table.NODE_LOST: lambda case: case.condition.lost and not case.may_outlast_fencing,
     table.NODE_OVERDUE: lambda case: (
-        case.condition.overdue or (case.condition.lost and case.condition.lrm.mode == "shutdown")
+        (case.condition.overdue or (case.condition.lost and case.condition.lrm.mode == "shutdown"))
+        and not case.may_outlast_fencing
     ),
     table.NODE_OFF: lambda case: case.condition.powered_off,
     table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
@@ -198,7 +204,9 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.STOP_REQUESTED: lambda case: case.verb == "stop",
     table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
     table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to("relocate"),
-    table.CONFIGURED_ELSEWHERE: lambda case: case.resource.node != case.old.node,
+    table.CONFIGURED_ELSEWHERE: lambda case: (
+        case.resource.node != case.old.node and case.sid not in case.round_state.unowned
+    ),
     FENCED: lambda case: case.condition.fenced,
     table.MAY_RUN_AT_TARGET: lambda case: case.old.target != "",
     table.NODE_FOUND: lambda case: case.find_node() != "",

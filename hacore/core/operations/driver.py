@@ -132,24 +132,25 @@ class Containment:
 class Starters:
     """The result of a search for anything but hacore that would start a service on this node."""
 
-    checked: tuple[str, ...]
-    """What was searched, such as "systemd's dependencies". Nothing is known about other starters."""
     found: tuple[str, ...]
     """Each starter, and how to disable it: clauses for operators, without the service's id."""
     stop_commands: tuple[tuple[str, ...], ...] = ()
     """A command for each container or guest that has such a starter, and is running."""
     commands: tuple[str, ...] = ()
     """The shell commands with which an operator removes the starters from a node, if ``found`` does not name them."""
+    managed: tuple[str, ...] = ()
+    """What the service's type starts and stops itself, such as ``unit:nginx.service`` or ``mount:/srv``. These cause no
+    warning about other services: see :mod:`hacore.core.evidence.side_effects`."""
 
     @classmethod
     def join(cls, searches: Iterable[Starters]) -> Starters:
         """Return the result of all these searches, without duplicates."""
         results = list(searches)
-        checked = dict.fromkeys(place for result in results for place in result.checked)
         found = dict.fromkeys(starter for result in results for starter in result.found)
         stops = dict.fromkeys(command for result in results for command in result.stop_commands)
         commands = dict.fromkeys(command for result in results for command in result.commands)
-        return cls(tuple(checked), tuple(found), tuple(stops), tuple(commands))
+        managed = tuple(name for result in results for name in result.managed)
+        return cls(tuple(found), tuple(stops), tuple(commands), managed)
 
     def explain(self, sid: str, nodes: Collection[str] = ()) -> str:
         """Return why the service is refused; "" if no starter was found. ``nodes``: all nodes, if they are known."""
@@ -187,6 +188,8 @@ class ServiceDriver(ABC):
     """Whether :meth:`observe` finds no failure while the main process lives, so that it may be called rarely.
 
     This is not inherited, because a subclass may observe more."""
+    runs_commands: ClassVar[bool] = False
+    """Whether a start runs commands that hacore does not know, so that anything may be its side effect."""
 
     def __init_subclass__(cls) -> None:
         """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""

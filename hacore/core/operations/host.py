@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver
+from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.protocol.requests import EmitEvent, Job
 
 
@@ -63,6 +64,7 @@ class ServiceHost(ABC):
     """A node, as far as operations on its services depend on it."""
 
     started: StartRecords
+    side_effects: SideEffectHost
 
     @abstractmethod
     def list_parts(self, sid: str, config: Config) -> list[Part]:

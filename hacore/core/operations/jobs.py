@@ -3,13 +3,14 @@ service."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from hacore.core.documents.checks import UNHEALTHY
 from hacore.core.evidence.detached_parts import Repair, assign_roles
 from hacore.core.evidence.health import HealthTracker, find_last_to_start
+from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.evidence.verdicts import Context, GroupJudgement
 from hacore.core.operations.driver import (
     Claiming,
@@ -75,12 +76,15 @@ class JobOperations:
         self._repair, self._repair_config = Repair(), job.config
         """What that probe has found due for detached parts, and the configuration with which the group runs."""
         self._has_left_core_alone = False
+        self._side_effects: list[Collection[str]] = []
+        """Those that each observation of the current probe has found."""
 
     # ------------------------------------------------------------------------------------------------------- probe
 
     def probe(self, _: Probe) -> Observation:
         """Return the state of the service on this node. Raises :class:`ServiceError` if it is unknown."""
         job = self.add_own_checks()
+        self._side_effects.clear()
         # An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after.
         with self._host.take_turn(job):
             busy = self._find_lock()
@@ -94,7 +98,13 @@ class JobOperations:
         if found.busy:
             found = replace(found, busy=replace(found.busy, is_paused=found.state != "running"))
             found = self._assess(job, job.config, found)
-        return self._add_local_data(found) if job.target else found
+        appeared = tuple(sorted({name for names in self._side_effects for name in names}))
+        found = replace(found, side_effects=appeared if self._side_effects else None)
+        if not job.target:
+            return found
+        # The master may have decided the move before the side effect was published.
+        is_pinned = bool(list_unexplained(appeared, job.holds, job.unrelated))
+        return self._add_local_data(replace(found, is_pinned=is_pinned))
 
     def add_own_checks(self) -> Job:
         """Return the job with the health checks that its running parts have brought along.
@@ -187,6 +197,8 @@ class JobOperations:
         found = service.observe(context)
         if service.is_group:
             GroupRepair(service, self._health, self._job).observe(found)
+        with suppress(ServiceError):  # what is published stays in force
+            self._side_effects.append(service.update_side_effects(found))
         self.main_pids = found.list_main_pids()
         has_all_pids = len(self.main_pids) == len(service.parts)
         self.is_self_reporting = has_all_pids and service.works_while_alive and not self._job.checks
@@ -370,7 +382,7 @@ class JobOperations:
     # ----------------------------------------------------------------------------------------------------- helpers
 
     def _open(self, config: Config) -> Service:
-        service = Service(self._host, self._sid, config)
+        service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
         if service.is_group:
             service.roles = assign_roles(service.part_ids, self._job.optional_members, self._stopped_members)
             service.refused = self._health.list_refused(self._sid)

@@ -35,7 +35,7 @@ def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
     # The other service may have been removed, or be a group that has lost a part. The job's own probe may miss it.
     others = _read_other_records(host, job.sid) if uses != {job.sid} else {}
     candidates = [(sid, config) for sid, config in others.items() if overlaps(sid, config)]
-    return any(_is_found(host, sid, config) for sid, config in (*candidates, (job.sid, job.config)))
+    return any(_is_found(host, *other) for other in candidates) or _is_found(host, job.sid, job.config, job.holds)
 
 
 def _read_other_records(host: ServiceHost, own_sid: str) -> dict[str, Config]:
@@ -47,10 +47,10 @@ def _read_other_records(host: ServiceHost, own_sid: str) -> dict[str, Config]:
     return records
 
 
-def _is_found(host: ServiceHost, sid: str, config: Config) -> bool:
+def _is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] = ()) -> bool:
     recorded = host.started.read(sid)
     for possible in possible_configs(config, recorded):
-        found = Service(host, sid, possible).observe(Context(was_started=recorded is not None))
+        found = Service(host, sid, possible, holds).observe(Context(was_started=recorded is not None))
         if any(part.is_present for part in found.parts):
             return True
         if found.state != "stopped":
@@ -84,7 +84,7 @@ class CopySearch:
         service = Service(self.host, job.sid, job.config)
         ports = self.host.list_server_ports()
         for part in reversed(self.list_copies(job, own)):
-            self.stop_revived(part)
+            self.stop_revived(job, part)
             service.stop_alone(part, None)
             self._found[job.sid].discard(part.sid)
             if self._is_copy(job, part, own):
@@ -123,7 +123,7 @@ class CopySearch:
         """Whether an engine has started a part of the service again after this node failed with it."""
         return False
 
-    def stop_revived(self, part: Part) -> None:
+    def stop_revived(self, job: Job, part: Part) -> None:
         """End what another starter has started of the part."""
 
     def is_shared(self, part: Part) -> bool:

@@ -47,6 +47,7 @@ from hacore.core.operations.driver import (
     possible_configs,
     with_timeouts_of,
 )
+from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
 from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start
 
@@ -56,6 +57,7 @@ MAX_START_S = 3600.0
 """How long a group waits for a part whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
 START_POLL_INTERVAL_S = 0.1
 NOT_KILLABLE = Containment(False, "hacore cannot kill services of its type")
+HOLD_POLL_INTERVAL_S = 0.2
 
 
 def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Observations:
@@ -87,10 +89,16 @@ def require_end(sid: str, observations: Observations) -> None:
 
 
 class Service:
-    """The service ``sid`` with one configuration. The constructor and all methods may raise :class:`ServiceError`."""
+    """The service ``sid`` with one configuration. The constructor and all methods may raise :class:`ServiceError`.
 
-    def __init__(self, host: ServiceHost, sid: str, config: Config) -> None:
+    ``holds`` and ``unrelated`` are those of a :class:`Job`.
+    """
+
+    def __init__(
+        self, host: ServiceHost, sid: str, config: Config, holds: Collection[str] = (), unrelated: Collection[str] = ()
+    ) -> None:
         self.host, self.sid = host, sid
+        self.footprints = Footprints(host.side_effects, holds, unrelated)
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
@@ -124,7 +132,18 @@ class Service:
 
     def observe(self, context: Context) -> GroupJudgement:
         """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
-        return judge_group(self._observe_parts(self.parts, context), self.roles.detached)
+        judgements = self._observe_parts(self.parts, context)
+        if all(found.state == "stopped" for found in judgements):
+            held = collect(self.parts[0], lambda *_: self.footprints.observe_declared())
+            if held:
+                judgements = [judge(part.sid, held) for part in self.parts]
+        return judge_group(judgements, self.roles.detached)
+
+    def update_side_effects(self, found: GroupJudgement) -> set[str]:
+        """Return what has appeared during the starts of the parts. ``found`` shows which starts are still pending."""
+        pending = {part.sid for part in found.parts if PendingStart() in part.observations}
+        appeared = (self.footprints.update(part, is_start_pending=part.sid in pending) for part in self.parts)
+        return {name for names in appeared for name in names}
 
     def _observe_parts(self, parts: Sequence[Part], context: Context) -> list[Judgement]:
         judgements = []
@@ -150,6 +169,9 @@ class Service:
         for driver, part in self.select(Claiming):
             if part in running:
                 driver.claim(*part, ())
+        for part in running:
+            with suppress(ServiceError):  # at worst, its side effects cause a warning about other services
+                self.footprints.record_adoption(part, self._drivers[part.sid].check_starters(*part).managed)
 
     # ---------------------------------------------------------------------------------------------------- starting
 
@@ -201,7 +223,9 @@ class Service:
         """Start a service or a part, unless anything else would start it, too."""
         driver = self._drivers[part.sid]
         try:
-            refusal = driver.check_starters(*part).explain(part.sid)
+            starters = self.check_starters_of(part)
+            if not (refusal := starters.explain(part.sid)):
+                self.footprints.record_start(part, starters.managed, is_watched=driver.runs_commands)
         except ServiceError as problem:
             refusal = str(problem)
         if refusal:
@@ -210,13 +234,20 @@ class Service:
             driver.start(*part)
         # A starter may show only now, such as the restart policy of a container that a program has created.
         with suppress(ServiceError):  # the start has succeeded, even if the second search fails
-            refusal = driver.check_starters(*part).explain(part.sid)
+            refusal = self.check_starters_of(part).explain(part.sid)
         if refusal:
             try:
                 self.stop_alone(part, None)
             except ServiceError as problem:
                 refusal += f"; {problem}"
             raise ServiceError(refusal)
+
+    def check_starters_of(self, part: Part) -> Starters:
+        """Search for what else would start the part, or the containers and guests that the service has declared."""
+        driver = self._drivers[part.sid]
+        starters = driver.check_starters(*part)
+        is_declaring = driver.runs_commands and self.footprints.holds
+        return Starters.join([starters, self.footprints.check_starters()]) if is_declaring else starters
 
     def start_part(self, part: Part) -> None:
         """Record and start one part of a group, and wait until it runs."""
@@ -249,16 +280,30 @@ class Service:
     def stop(self, timeout_s: float | None) -> None:
         """Stop the parts in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
 
-        If a part cannot be stopped, the parts before it keep running, because it may still use them.
+        If a part cannot be stopped, the parts before it keep running, because it may still use them. What the service
+        has declared gets the rest of the time to end.
         """
-        if not self.is_group:
-            self.stop_alone(self.parts[0], timeout_s)
-            return
         own_s = {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
         total_s = sum(own_s.values())
+        until_s = self.host.read_clock_s() + (total_s if timeout_s is None else timeout_s)
         for part in self._list_unstopped(self.parts):
+            # A guest may still be shutting down, and the agent of its disk would kill it.
+            if self.is_group and self.footprints.is_disk(part):
+                self._await_release(until_s)
             share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
-            self.stop_part(part, None if timeout_s is None else timeout_s * share)
+            stop = self.stop_part if self.is_group else self.stop_alone
+            stop(part, None if timeout_s is None else timeout_s * share)
+        if held := self._await_release(until_s):
+            require_end(self.sid, held)
+
+    def _await_release(self, until_s: float) -> Observations:
+        """Wait for the end of what the service has declared, and return what is left."""
+        # The number of pauses is limited, too, because they take no time in the simulator.
+        pauses_left = (until_s - self.host.read_clock_s()) / HOLD_POLL_INTERVAL_S
+        while (held := self.footprints.observe_declared()) and pauses_left > 0 and self.host.read_clock_s() < until_s:
+            pauses_left -= 1
+            self.host.pause(HOLD_POLL_INTERVAL_S)
+        return held
 
     def kill(self) -> None:
         """Kill the parts in reverse order. After an error the watchdog ends the rest."""
@@ -273,6 +318,7 @@ class Service:
                 if self.is_group:  # callers would take it for "no part can run here"
                     raise ServiceError(str(problem)) from problem
                 raise
+            self.footprints.record_end(part)
             if self.is_group:
                 self.host.started.remove_part(part)
 
@@ -283,6 +329,7 @@ class Service:
             timeout_s = find_stop_timeout_s(driver, part.config)
         with as_service_error(part.sid):
             require_end(part.sid, driver.stop(*part, timeout_s))
+        self.footprints.record_end(part)
 
     def stop_part(self, part: Part, timeout_s: float | None) -> None:
         """Stop one part of a group, verify its end, and remove its record."""
@@ -334,22 +381,29 @@ class Service:
         for part in self.parts:
             driver = self._drivers[part.sid]
             containment = driver.check_containment(*part) if isinstance(driver, Killable) else NOT_KILLABLE
+            if containment.is_contained and (survivor := self._find_side_effect(part)):
+                containment = Containment(False, survivor)
             if not self.is_group:
                 return containment
             if not containment.is_contained:
                 return Containment(False, f"{part.sid}: {containment.reason}")
         return Containment(True, "all its members are contained")
 
+    def _find_side_effect(self, part: Part) -> str:
+        driver, machine = self._drivers[part.sid], self.host.side_effects
+        baseline = machine.read(part).baseline
+        if baseline is None and driver.runs_commands:  # it is stopped, or was adopted
+            pids = judge_group([judge(part.sid, driver.glance(*part))]).list_main_pids()
+            baseline = machine.take_baseline(pids) if pids else None
+        return self.footprints.explain_survivor(part, baseline)
+
     def check_starters(self) -> Starters:
         """Return the searches of all parts."""
-        searches = {part.sid: self._drivers[part.sid].check_starters(*part) for part in self.parts}
+        searches = {part.sid: self.check_starters_of(part) for part in self.parts}
         if not self.is_group:
             return searches[self.sid]
-        return replace(
-            Starters.join(searches.values()),
-            checked=tuple(f"{place} for {part}" for part, search in searches.items() for place in search.checked),
-            found=tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found),
-        )
+        found = tuple(f"{part}: {starter}" for part, search in searches.items() for starter in search.found)
+        return replace(Starters.join(searches.values()), found=found)
 
     def list_coupled_uses(self) -> set[str]:
         """Return what starts or stops with the parts on this node."""
@@ -387,7 +441,7 @@ def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
             return "a package upgrade may start it again"
         recorded = host.started.read(job.sid)
         for config in possible_configs(job.config, recorded):
-            containment = Service(host, job.sid, config).check_containment()
+            containment = Service(host, job.sid, config, job.holds, job.unrelated).check_containment()
             if not containment.is_contained:
                 return containment.reason or "its driver gives no reason"
     except Exception as problem:

@@ -354,6 +354,10 @@ class Job:
     """By member: the number of a requested restart. A check stops the member, and the next one starts it."""
     max_start_pause_s: float = 0.0
     """For these three kinds of members: the longest pause before a failed start or stop is tried again."""
+    holds: tuple[str, ...] = ()
+    """What the operator has declared that the service holds, such as ``container:web``."""
+    unrelated: tuple[str, ...] = ()
+    """The side effects that are dismissed for the service, or that another service has declared."""
 
     @property
     def purpose(self) -> Purpose:
@@ -451,6 +455,8 @@ class Outcome:
     """Whether the worker has started a required member that an operator had stopped."""
     is_core_intact: bool = False
     """Whether the only probe has reported :attr:`Observation.is_core_intact`, so that ``down`` is no exit."""
+    side_effects: tuple[str, ...] | None = None
+    """The :attr:`Observation.side_effects` of the last probe."""
 
 
 EXIT_NOTICE = "may_have_ended"
@@ -561,7 +567,9 @@ class Observation:
     has_local_data: bool = False
     """Only for a move: whether the service has data that no other node can reach."""
     is_pinned: bool = False
-    """Only for a move: whether it has such data that cannot be moved."""
+    """Only for a move: whether it has such data that cannot be moved, or a side effect that no service owns."""
+    side_effects: tuple[str, ...] | None = None
+    """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
     next_member: str = ""
     """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
     running_members: tuple[str, ...] = ()

@@ -16,6 +16,7 @@ from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
+from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
 from hacore.linux.tasks import TaskRunner
 from hacore.node.reports.collectors import make_problem
@@ -112,19 +113,19 @@ class CopyFinder(CopySearch):
     def was_revived(self, job: Job, part: Part) -> bool:
         # A probe misses the container of an inactive unit. The record of the last start outlasts the reboot as a file.
         with suppress(ServiceError):
-            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(part))
+            return self.workers.started.path(job.sid).exists() and bool(self._list_stop_commands(job, part))
         return False
 
-    def stop_revived(self, part: Part) -> None:
-        for command in self._list_stop_commands(part):
+    def stop_revived(self, job: Job, part: Part) -> None:
+        for command in self._list_stop_commands(job, part):
             helper_process.run(part.sid, command, ENGINE_TIMEOUT_S)  # the next probe shows the result
 
-    def _list_stop_commands(self, part: Part) -> Sequence[Sequence[str]]:
+    def _list_stop_commands(self, job: Job, part: Part) -> Sequence[Sequence[str]]:
         """Return the commands that stop what another starter has started."""
         # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
         with suppress(ServiceError):
             if not self.shares_machine:
-                return self.workers.get_driver(part.sid).check_starters(*part).stop_commands
+                return Service(self.workers, *part, job.holds).check_starters().stop_commands
         return ()
 
     def is_shared(self, part: Part) -> bool:

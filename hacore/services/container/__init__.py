@@ -163,7 +163,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         """Search for its containers from outside hacore. Those of hacore have no restart policy."""
         with suppress(ServiceError):
             return _find_starters(Engine(sid, config))
-        return Starters((), ())
+        return Starters(())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check the engine, the Compose file, the images and the mounts."""
@@ -438,7 +438,7 @@ def _find_starters(engine: Engine) -> Starters:
     strangers = [stranger for stranger in engine.list_strangers() if stranger.is_running or not stranger.is_one_off]
     found = (_describe_strangers(engine, strangers),) if strangers else ()
     commands = tuple((engine.program, "stop", stranger.name) for stranger in strangers if stranger.is_running)
-    return Starters((f"{engine.program}'s containers",), found, commands)
+    return Starters(found, commands)
 
 
 def _describe_strangers(engine: Engine, strangers: list[Stranger]) -> str:

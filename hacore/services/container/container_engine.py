@@ -17,9 +17,9 @@ import msgspec
 
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
+from hacore.services.engines import is_available
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, run
-from hacore.services.starters import is_available
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 """The second is for questions that a probe can do without."""

@@ -42,8 +42,8 @@ from hacore.linux import procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.services.engines import LIBVIRT_DIR
 from hacore.services.execution import wait_until
-from hacore.services.footprint import Footprint
 from hacore.services.libvirt import guest_advice
 from hacore.services.libvirt.guest import (
     CALL_TIMEOUT_S,
@@ -60,7 +60,6 @@ from hacore.services.libvirt.guest import (
 )
 from hacore.services.libvirt.migration_watch import MigrationWatch, refuse_if_cancelled
 from hacore.services.service_processes import service_file
-from hacore.services.starters import LIBVIRT_DIR
 
 END_WAIT_S = 60.0
 """How long a killed guest may take to free its memory, and an aborted migration to notice that its target is lost."""
@@ -148,7 +147,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         found = (f"libvirt has a definition of {name}; {fix}",) if is_defined else ()
         destroy = ("virsh", "--connect", LOCAL_URI, "destroy", name)
         is_running = found and find_processes(sid, config)
-        return Starters(("libvirt's definitions",), found, (destroy,) if is_running else ())
+        return Starters(found, (destroy,) if is_running else (), (), (f"guest:{name}",))
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         guest_advice.check_installation(sid, config)
@@ -200,9 +199,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         with as_service_error(sid):
             if not wait_until(kill_processes, END_WAIT_S, POLL_INTERVAL_S):
                 raise ServiceError(f"{sid}: its QEMU has not ended after SIGKILL; check the storage of {self.node}")
-        with suppress(OSError, ServiceError):
+        with suppress(OSError):
             self._get_note_path(sid).unlink(missing_ok=True)
-            Footprint(self.home, sid, "").forget()
         return [_observe_processes(sid, config)]
 
     def unlock(self, sid: str, config: Config) -> None:
@@ -268,11 +266,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         return self._read_note(sid) == _identify(sid, config)
 
     def _write_note(self, sid: str, config: Config) -> None:
-        """Note the running process, and claim the guest's scope."""
-        # Otherwise the scope would count as a side effect of other services.
+        """Note the running process."""
         with suppress(OSError, ServiceError):  # a full disk must not affect the guest
-            if scope := _find_scope(sid, config):
-                Footprint(self.home, sid, "").claim(scope.name)
             make_private_directory(self._get_note_path(sid).parent)
             replace_private(self._get_note_path(sid), _identify(sid, config).encode())
 

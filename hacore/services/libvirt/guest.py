@@ -19,9 +19,9 @@ from hacore.core.operations.driver import (
 from hacore.linux import process_search
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.procfs import Process
+from hacore.services.engines import QEMU_PID_DIR
 from hacore.services.execution.helper_process import run
 from hacore.services.settings import Seconds, TypeSettings
-from hacore.services.starters import QEMU_PID_DIR
 
 LOCAL_URI, MIGRATE_URI = "qemu:///system", "qemu+ssh://{node}/system"
 CALL_TIMEOUT_S = 30.0

@@ -8,8 +8,7 @@ keep two services from sharing a job.
 
 The service is the unit with its parts, such as the instances behind a wrapper. :mod:`hacore.core.evidence.units`
 decides which units these are, whether they work, and whether they have ended. A start requests only the named unit,
-which pulls in the others. A stop ends all of them, and also waits for their side effects
-(:mod:`hacore.services.footprint`).
+which pulls in the others. A stop ends all of them.
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
 another node by then. :mod:`hacore.core.evidence.units` decides what else would start them.
@@ -63,19 +62,16 @@ from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.services import starters, systemctl
+from hacore.services import footprint, systemctl
 from hacore.services.execution import pause
-from hacore.services.footprint import TICK_S, Footprint
 from hacore.services.settings import TypeSettings
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
-    START_COMMANDS,
     UnitReader,
     list_cgroup_paths,
     list_pids,
-    read_age_s,
     read_start_links,
     split_names,
 )
@@ -120,6 +116,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
     can_continue_elsewhere = False  # a kill cancels the job that systemd has queued
+    runs_commands = True
 
     @staticmethod
     def validate(sid: str, config: Config) -> None:
@@ -143,12 +140,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         return Uses([name for name in (unit_name(sid, config), _name_job(sid, config)) if name])
 
     def observe(self, sid: str, config: Config) -> Observations:
-        """Return the unit and its parts, and once they are down, their side effects."""
+        """Return the unit and its parts."""
         reader = self._open(sid, config)
-        units = reader.remember(reader.read(), update_memory)
-        if not all(map(is_down, units)):
-            return [Units(units)]
-        return [Units(units), *self._footprint(reader).list_leftovers()]
+        return [Units(reader.remember(reader.read(), update_memory))]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -164,7 +158,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                 return Containment(False, failure)
             if pulled_in := _find_pulled_in(sid, units):
                 return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
-            return self._footprint(reader).check_containment(_join_pids(units), *reader.properties)
+            return footprint.check_clients({pid for unit in units for pid in unit.pids})
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the units, their files or init scripts, and the programs of their start commands.
@@ -180,7 +174,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         return Software(tuple(programs), tuple(files), units, coupled.union(*(unit.links.pulls_in for unit in units)))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
-        """Search systemd, the containers and guests that the unit's commands name, and those that it has started.
+        """Search systemd's dependencies and triggers.
 
         Raises :class:`NoSuchServiceError` if the unit does not exist, is masked, or is an unsuitable timer.
         """
@@ -188,9 +182,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             reader = self._open(sid, config)
             units = reader.read()
             _require_startable(reader)
-            named = starters.check_commands(*_describe_start(reader.executing))
-            started = starters.check_workloads(self._footprint(reader).list_own_workloads())
-            return Starters.join([_check_systemd_starters(reader, units), named, started])
+            return _check_systemd_starters(reader, units)
 
     def read_details(self, sid: str, config: Config) -> Details:
         """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""
@@ -212,26 +204,19 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         failed = [unit.name for unit in units if is_down(unit) and _has_failures(reader.properties[unit.name])]
         if failed:
             systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
-        self._start_unit(reader, units)
+        self._start_unit(reader, units[0].name)
         units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(units):
             raise ServiceError(f"{sid}: {failure}")
         self.claim(sid, config, ())  # only now, because systemd forgets the order of a unit that is down
 
-    def _start_unit(self, reader: UnitReader, units: Sequence[Unit]) -> None:
-        footprint, began_s = self._footprint(reader), now_s()
-        requests = starters.find_requests(*_describe_start(reader.executing))
-        with footprint.watch_start(*reader.properties, hands_over=outlives_processes(units[0]), requests=requests):
-            systemctl.call(reader.sid, "start", "--no-block", "--", units[0].name)
-            while any(map(is_changing, _select_started(units := reader.read()))) and now_s() < began_s + START_WAIT_S:
-                if reader.executing["Delegate"] != "yes":  # a Quadlet calls systemd, but its container is in the unit
-                    footprint.observe(_join_pids(units))
-                pause(POLL_INTERVAL_S)
-            waited_until_s = _find_end_of_wait_s(reader, units)
-            if not _find_pulled_in(reader.sid, units):  # at boot it waits for dockerd, which starts other containers
-                footprint.exclude_period(began_s, waited_until_s)
-            root, shown = find_root(), reader.properties.values()
-            footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
+    def _start_unit(self, reader: UnitReader, name: str) -> None:
+        until_s = now_s() + START_WAIT_S
+        systemctl.call(reader.sid, "start", "--no-block", "--", name)
+        while any(map(is_changing, _select_started(reader.read()))) and now_s() < until_s:
+            pause(POLL_INTERVAL_S)
+        root, shown = find_root(), reader.properties.values()
+        footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Leave the stop of the running units at a shutdown to hacore."""
@@ -242,9 +227,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
-        """Stop the units with systemd, kill their remaining processes after the timeout, and await the side effects."""
+        """Stop the units with systemd, and kill their remaining processes after the timeout."""
         reader = self._open(sid, config)
-        units, footprint = self._begin_stop(reader)
+        units = reader.remember(reader.read_with_shared(), record_stop_request)
         _request_stop(reader, units)
         unit_hold.release(sid, [unit.name for unit in _select_holdable(units)])
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
@@ -258,7 +243,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                 if now_s() >= kill_s or is_abandoned(unit):
                     _kill_cgroup(reader.properties[unit.name], unit)
             pause(POLL_INTERVAL_S)
-        return _finish_stop(reader, units, footprint, kill_s)
+        return [Units(reader.remember(units, record_stop_failure))]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Stop the units, and kill the processes of each as soon as systemd has sent them SIGTERM.
@@ -267,7 +252,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         outside the control group, such as an address.
         """
         reader, give_up_s = self._open(sid, config), now_s() + self.stop_timeout_s
-        units, footprint = self._begin_stop(reader)
+        units = reader.remember(reader.read_with_shared(), record_stop_request)
         earlier = _read_processes(units)
         _request_stop(reader, units)
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < give_up_s:
@@ -278,25 +263,10 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
                     procfs.send_signal(process, signal.SIGKILL)
             earlier = _read_processes(units)
             pause(POLL_INTERVAL_S / 10)
-        return _finish_stop(reader, units, footprint, now_s())
+        return [Units(reader.remember(units, record_stop_failure))]
 
     def _open(self, sid: str, config: Config) -> UnitReader:
         return UnitReader(self.home, sid, unit_name(sid, config), _name_job(sid, config))
-
-    def _footprint(self, reader: UnitReader) -> Footprint:
-        return Footprint(self.home, reader.sid, "\n".join(map(_join_start_commands, reader.properties.values())))
-
-    def _begin_stop(self, reader: UnitReader) -> tuple[list[Unit], Footprint]:
-        """Record what can be seen only while the units run."""
-        units = reader.remember(reader.read_with_shared(), record_stop_request)
-        footprint = self._footprint(reader)
-        running = [unit for unit in units if is_service(unit.name) and unit.state in {"active", "reloading"}]
-        if running or (reader.job and _join_pids(units)):  # a oneshot job is activating until it ends
-            for properties in (reader.properties[unit.name] for unit in running):
-                began_s, ended_s = _read_time_s(properties, "InactiveExit"), _read_time_s(properties, "ActiveEnter")
-                footprint.include_period(began_s, ended_s + TICK_S)
-            footprint.begin_stop(_join_pids(units), *reader.properties)
-        return units, footprint
 
 
 def unit_name(sid: str, config: Config) -> str:
@@ -349,7 +319,8 @@ def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starte
     if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
         real_id = f"unit:{parts[0].removesuffix('.service')}"
         found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
-    return Starters(("systemd's dependencies and triggers",), found, commands=advice.commands)
+    managed = tuple(f"unit:{name}" for name in reader.properties)
+    return Starters(found, commands=advice.commands, managed=managed)
 
 
 def _select_relevant(units: Sequence[Unit]) -> list[Unit]:
@@ -369,19 +340,6 @@ def _select_holdable(units: Sequence[Unit]) -> list[Unit]:
 
 def _has_failures(properties: UnitProperties) -> bool:
     return properties["ActiveState"] == "failed" or properties["NRestarts"] not in {"", "0"}
-
-
-def _find_end_of_wait_s(reader: UnitReader, units: Sequence[Unit]) -> float:
-    """Return when systemd began to run the commands of the units; now if they still wait for their dependencies."""
-    services = [unit for unit in _select_relevant(units) if is_service(unit.name)]
-    begun = [unit for unit in services if unit.state != "inactive" or not unit.has_job]
-    times_s = (_read_time_s(reader.properties[unit.name], "InactiveExit") for unit in begun)
-    return min(times_s, default=now_s() - POLL_INTERVAL_S)
-
-
-def _read_time_s(properties: UnitProperties, event: str) -> float:
-    """Return the time of the unit's event, converted from systemd's clock."""
-    return now_s() - read_age_s(properties, event)
 
 
 def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
@@ -414,19 +372,6 @@ def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
         systemctl.call(reader.sid, "stop", "--no-block", "--", *names)
 
 
-def _finish_stop(reader: UnitReader, units: Sequence[Unit], footprint: Footprint, until_s: float) -> Observations:
-    """Return the final observations. The side effects are awaited only if nothing else is left."""
-    units = reader.remember(units, record_stop_failure)
-    if not all(map(is_down, units)) or any(map(explain_failed_stop, units)):
-        return [Units(units)]
-    was_orderly = now_s() < until_s and not any(unit.result == "timeout" or unit.memory.was_slow for unit in units)
-    return [Units(units), *footprint.finish_stop(until_s, was_orderly=was_orderly)]
-
-
-def _join_pids(units: Iterable[Unit]) -> set[int]:
-    return {pid for unit in units for pid in unit.pids}
-
-
 def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
     return {unit.name: [*filter(None, map(procfs.read_process, unit.pids))] for unit in units}
 
@@ -439,25 +384,3 @@ def _kill_cgroup(properties: UnitProperties, unit: Unit) -> None:
     else:
         for process in _read_processes([unit])[unit.name]:
             procfs.send_signal(process, signal.SIGKILL)
-
-
-def _join_start_commands(properties: UnitProperties) -> str:
-    """Return a line per command. systemd shows arguments without their quotes."""
-    commands = "\n".join(properties[name] for name in START_COMMANDS)
-    return "\n".join(re.findall(r"argv\[\]=(.*) ; ignore_errors=", commands))
-
-
-def _describe_start(properties: UnitProperties) -> tuple[str, str, dict[str, str]]:
-    """Return the start commands, their directory and their variables."""
-    directory = properties["WorkingDirectory"].removeprefix("!") or "/"
-    return _join_start_commands(properties), directory, _read_variables(properties)
-
-
-def _read_variables(properties: UnitProperties) -> dict[str, str]:
-    """Return the variables of a unit of root. Those of other users must not reach the programs that hacore runs."""
-    if properties["User"] not in {"", "root", "0"}:
-        return {}
-    lines = [word.strip('"') for word in re.findall(r'"(?:\\.|[^"\\])*"|\S+', properties["Environment"])]
-    for path in re.findall(r"(.*) \(ignore_errors=", properties["EnvironmentFiles"]):
-        lines += starters.read_head(Path(path)).splitlines()
-    return {match[1]: match[2].strip("\"'") for line in lines if (match := re.match(r"(\w+)=(.*)", line.strip()))}

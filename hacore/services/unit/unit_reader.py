@@ -20,10 +20,9 @@ from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.linux.file_access import make_private_directory, replace_private
+from hacore.linux.file_access import make_private_directory, read_head, replace_private
 from hacore.services import systemctl
 from hacore.services.service_processes import service_file
-from hacore.services.starters import read_head
 from hacore.services.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.services.unit import unit_hold
 
@@ -31,7 +30,6 @@ T = TypeVar("T")
 
 RECENT_RESTART_S = 60.0
 """For how long a restart by systemd counts as a failure. Older ones do not, so that adding a unit leaves it running."""
-START_COMMANDS = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
 ENABLED_LINKS = Path("/etc/systemd/system")
 
 _STOP_COMMANDS = ("ExecStop", "ExecStopPost")
@@ -39,12 +37,10 @@ _FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|k
 _DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
 _PROPERTIES = (
     *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),
-    *("Type", "RemainAfterExit", "ExitType", "Delegate", "Slice", "MainPID", "NRestarts", "ExecReload"),
+    *("Type", "RemainAfterExit", "ExitType", "Slice", "MainPID", "NRestarts", "ExecStart", "ExecReload"),
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
-    *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic", "StateChangeTimestampMonotonic"),
-    *("User", "WorkingDirectory", "Environment", "EnvironmentFiles", "FragmentPath", "SourcePath"),
+    *("StateChangeTimestampMonotonic", "FragmentPath", "SourcePath"),
     *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy", "Triggers", "RemainAfterElapse"),
-    *START_COMMANDS,
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
 )
@@ -171,8 +167,8 @@ def list_pids(properties: UnitProperties, root: Path | None) -> set[int]:
     return {pid for path in paths for pid in process_search.in_cgroup(processes, path)}
 
 
-def read_age_s(properties: UnitProperties, event: str) -> float:
-    """Return how long ago an event of the unit was, such as ``ActiveEnter``."""
+def _read_age_s(properties: UnitProperties, event: str) -> float:
+    """Return how long ago an event of the unit was, such as ``StateChange``."""
     return time.monotonic() - int(properties[f"{event}TimestampMonotonic"] or 0) / 1e6  # systemd's clock
 
 
@@ -213,7 +209,7 @@ def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None,
         main_pid=main_pid,
         is_main_alive=bool(main_pid and process_search.find_process(main_pid)),
         top_processes=_list_top_processes(pids) if has_main and not main_pid else (),
-        state_age_s=read_age_s(properties, "StateChange"),
+        state_age_s=_read_age_s(properties, "StateChange"),
         has_stop_command=bool(properties["ExecStop"]),
         failed_stop_commands=tuple(
             FailedCommand(key, program, status, was_killed=code == "killed")
@@ -233,7 +229,7 @@ def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
 
 def _has_just_restarted(properties: UnitProperties) -> bool:
     """Whether ``Restart=`` has recently started the unit. Probes miss ``auto-restart``: it usually lasts 0.1 s."""
-    return properties["NRestarts"] not in {"", "0"} and read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S
+    return properties["NRestarts"] not in {"", "0"} and _read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S
 
 
 def _parse_start_links(properties: UnitProperties) -> StartLinks:

@@ -81,6 +81,7 @@ class FaultActions:
         self.actions["hanging_disk"] = partial(self._disable_node, self._hang_disk)
         self.actions["hanging_job"] = partial(self._disable_node, self._hang_jobs)
         self.actions["unstoppable"] = self._block_stops_for_good
+        self.actions |= {"unrelated_mount": self._mount_during_start, "leak": self._leak_container}
         self._add_faults_of_moves()
         self.has_lasting_faults = False
         """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
@@ -94,10 +95,40 @@ class FaultActions:
             node.hanging.clear()
         self._disabled_nodes.clear()
         self.sim.services.stalling.clear()
+        for sid in [*self.sim.services.leaking]:
+            self.sim.end_leak(sid)
+        for node in self.sim.nodes.values():
+            node.side_effects.upcoming.clear()
         for name in sorted({name for name, _ in self.sim.services.missing_images}):
             self.sim.write(PREREQUISITES_REPORT.key(name), {})
         self.sim.services.missing_images.clear()
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
+
+    def _mount_during_start(self) -> str:
+        name, mount = self._pick_node(), f"mount:/mnt/{self.sim.next_number()}"
+        self.sim.nodes[name].side_effects.upcoming.append(mount)
+        self.has_lasting_faults = True
+        text = f"the unrelated {mount} appears during the next start on {name}"
+        resource = self.operator.resources.get(sid := self._pick_sid())
+        if resource is None or self.rng.random() < COIN_FLIP:
+            return text
+        resource.dismissed = [*resource.dismissed, mount]
+        self.operator.configure(sid, resource)
+        return f"{text}; it is dismissed for {sid}"
+
+    def _leak_container(self) -> str:
+        """Let the starts of a service create a container that nothing ends. Every second one is declared."""
+        sid, container = self._pick_sid(), f"container:{self.sim.next_number()}"
+        # An operator removes and moves the others without the checks of a command.
+        if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.sim.services.leaking:
+            return ""
+        self.sim.services.leaking[sid], self.has_lasting_faults = container, True
+        if self.rng.random() < COIN_FLIP:
+            return f"each start of {sid} leaves {container}"
+        resource = self.operator.resources[sid]
+        resource.holds = [container]
+        self.operator.configure(sid, resource)
+        return f"each start of {sid} leaves {container}, which it has declared"
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
         """Inject a lasting fault, unless it would hit the last healthy node."""

@@ -18,6 +18,7 @@ from random import Random
 from typing import Any
 
 from hacore.core.documents.schema import SHUTDOWN_POLICIES, STATUS
+from hacore.core.documents.unowned import unowned_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Request, RowFired, Transact
@@ -412,7 +413,7 @@ class FaultInjector(Workload):
         )
 
     def _repair(self) -> None:
-        """Power on nodes, arm, end maintenance, and request all services started, after disabling those in error."""
+        """Power on nodes, arm, dismiss warnings, end maintenance, and start all services, also those in error."""
         operator = self.operator
         for name, node in self.sim.nodes.items():
             if not node.powered:
@@ -421,6 +422,8 @@ class FaultInjector(Workload):
             operator.give_command("arm-ha")
         if operator.status.get("shutdown"):
             operator.give_command("resume-cluster")
+        for found in unowned_of(self.sim.store.read(("",))).values():
+            operator.dismiss(*found.names)
         for name in operator.status.get("maintenance", []):
             operator.give_command(f"disable-node-maintenance {name}")
         for sid, resource in operator.resources.items():

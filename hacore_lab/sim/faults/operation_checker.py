@@ -85,6 +85,7 @@ NEEDS_OPERATOR = frozenset(
         WarningCode.SERVICE_ERROR,
         WarningCode.STOP_FAILED,
         WarningCode.SERVICE_PROBLEM,
+        WarningCode.SIDE_EFFECT,
     }
 )
 """The only conditions that may keep a service down which could run. Each must name the command that ends it."""
@@ -444,9 +445,14 @@ class OperationChecker:
                 operator.confirm_off(node)
             case "set", sid, "--state", state:
                 sim.services.stuck.discard(sid)  # the warning asks to fix the cause first
+                sim.end_leak(sid)
                 operator.request(sid, state)
                 advance(sim, sim.timing.failover_with_master_s)
                 operator.request(sid, "started")
+            case "dismiss", *names:
+                for sid in [sid for sid, container in sim.services.leaking.items() if container in names]:
+                    sim.end_leak(sid)  # only then is it true that the container belongs to no service
+                operator.dismiss(*names)
             case "remove", sid, "--leave-running":
                 self._add_elsewhere(sid)
             case _:

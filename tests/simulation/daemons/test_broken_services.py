@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from hacore.core.documents.schema import SETTINGS, lrm_key, member_key
-from hacore.core.evidence import side_effects
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
@@ -86,19 +85,6 @@ def test_service_that_probes_miss_is_not_moved(sid: str) -> None:
     cluster.assert_never(60, lambda: cluster.operator.find_nodes(sid) != ["n1"])
     cluster.sim.services.hidden.clear()
     cluster.wait_until(cluster.sim.timing.max_start_pause_s + 10, lambda: cluster.operator.is_running(sid))
-
-
-def test_service_runs_twice_if_its_container_is_not_attributed_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    def relocate_without_engine() -> None:
-        cluster = SimulatedCluster("ct:1")
-        cluster.sim.services.hidden.add("ct:1")
-        cluster.operator.give_command("relocate ct:1 n2")
-        cluster.sim.run(20)
-
-    relocate_without_engine()
-    monkeypatch.setattr(side_effects, "find_suspects", lambda _: {})
-    with pytest.raises(ViolationError, match="SingleOwner"):
-        relocate_without_engine()
 
 
 def test_failed_stop_in_a_shutdown_keeps_the_lock() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from hacore.core.documents.schema import Resource
 from hacore.core.evidence import verdicts
-from hacore.core.evidence.observations import Leftover, MainProcess, Processes
+from hacore.core.evidence.observations import MainProcess, Processes, Unknown
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import KillServices
 from hacore_lab.sim.faults.fault_injection import FaultRun
@@ -51,7 +51,7 @@ def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timin
     cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
 
 
-@pytest.mark.parametrize(("fault", "kind"), [("hidden", Leftover), ("stuck", MainProcess)])
+@pytest.mark.parametrize(("fault", "kind"), [("hidden", Unknown), ("stuck", MainProcess)])
 def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
     monkeypatch: pytest.MonkeyPatch, fault: str, kind: type
 ) -> None:

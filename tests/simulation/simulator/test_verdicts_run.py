@@ -18,7 +18,6 @@ from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
 
 NOT_CALLED = {
-    "side_effects.split_words": "the simulated command is split once, on import",
     "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
     "units.is_abandoned": "the same",
@@ -51,10 +50,13 @@ def run_each_operation() -> None:
     def settle() -> None:
         sim.run(sim.timing.search_s + sim.timing.monitor_s)
 
+    sim.nodes["n1"].side_effects.upcoming.append("mount:/backup")
     operator.configure("ct:4", Resource("n1", health=QUICK_CHECK))
     services.crash("n1", "group:1", GROUP_PARTS[-1])
     sim.nodes["n1"].copies.add("guest:3")
     operator.give_command("migrate vm:2 n3")
+    settle()
+    sim.nodes["n1"].side_effects.present.clear()
     settle()
     services.hidden.add("ct:4")
     services.upgrades.add(("n1", "unrelated"))

@@ -18,11 +18,15 @@ PLAIN: Config = {"command": "exec sleep 1000"}
 SLEEP = "ExecStart=/bin/sleep 1000"
 ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
 GUEST = "systemd-run --unit guest sleep 1000"
+MOUNT_DISK = "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mount --mkdir -o loop /run/disk /run/data"
 SIDE_EFFECTS = {
-    "guest.service": (GUEST, "systemctl stop guest"),
-    "mount /run/data": ("mount --mkdir --bind /usr /run/data", "umount /run/data"),
-    "address 192.0.2.7": ("ip address add 192.0.2.7/32 dev lo", "ip address delete 192.0.2.7/32 dev lo"),
+    "unit:guest.service": (GUEST, "systemctl stop guest"),
+    "mount:/run/data": (MOUNT_DISK, "umount /run/data"),
+    "address:192.0.2.7": ("ip address add 192.0.2.7/32 dev lo", "ip address delete 192.0.2.7/32 dev lo"),
 }
+HOLDS_GUEST: Config = {"holds": ["unit:guest.service"]}
+CONTAINER_ID = "1f" * 32
+needs_disk = needs("mkfs.ext4", "/dev/loop-control")
 PYTHON = f"{sys.executable} -IS"
 SERVER = """
 import os, socket, time
@@ -58,6 +62,12 @@ for own_services in ((), (own,)):
     finder.workers.copy_threads[other.sid].join()
     print((early or finder.find(FindCopies((), ())))[0].code)
 """
+CHECK_HOLDS = """
+import sys
+from hacore.admin.api.holds import check_holds
+from hacore.core.documents.schema import Resource
+check_holds(sys.argv[1], Resource("node1", holds=sys.argv[2:]))
+"""
 USER_MANAGER = "user.slice/user-7.slice/user@7.service"
 
 
@@ -78,7 +88,8 @@ def find_escape(machine: SystemdMachine, sid: str, config: Config) -> str:
 
 
 def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message: str, timeout_s: float = 0) -> None:
-    for action, *arguments in (("stop", timeout_s), ("probe",), ("kill",), ("stop", 0)):
+    last = ("probe",) if "holds" in config else ("kill",)  # a declaration vetoes the kill
+    for action, *arguments in (("stop", timeout_s), ("probe",), last, ("stop", 0)):
         with pytest.raises(ServiceError, match=message):
             machine.call_resource(action, sid, config, *arguments)
     assert find_escape(machine, sid, config)
@@ -87,6 +98,11 @@ def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message
 def assert_stops(machine: SystemdMachine, sid: str, config: Config) -> None:
     machine.call_resource("stop", sid, config, 20)
     assert not machine.call_resource("probe", sid, config)
+
+
+def list_warnings(machine: SystemdMachine, sid: str, config: Config) -> list[str]:
+    """Return the side effects that keep the service on the node."""
+    return list(machine.call_resource("list_side_effects", sid, config))
 
 
 def populate(machine: SystemdMachine, group: str) -> str:
@@ -103,18 +119,60 @@ def start_server(machine: SystemdMachine, settings: str = "") -> None:
     machine.run("systemctl", "start", "server")
 
 
-@needs("ip")
+@needs("ip", "mkfs.ext4", "/dev/loop-control")
 @pytest.mark.parametrize("name", SIDE_EFFECTS)
 @pytest.mark.parametrize("sid", ["proc:it", pytest.param("unit:it", marks=pytest.mark.slow)])
 def test_side_effect_of_a_script_keeps_its_service_on_the_node(machine: SystemdMachine, sid: str, name: str) -> None:
+    """It is a warning that outlasts a stop. Once it is declared, the stop fails instead."""
     cause, end = SIDE_EFFECTS[name]
     machine.write_file("/run/script", cause)
     machine.write_unit("it.service", f"ExecStartPre=/bin/sh /run/script\n{SLEEP}")
-    config = {"command": "sh /run/script; exec sleep 1000"} if sid == "proc:it" else {}
+    config: Config = {"command": "sh /run/script; exec sleep 1000"} if sid == "proc:it" else {}
     machine.call_resource("start", sid, config)
-    assert_stop_fails(machine, sid, config, name)
-    machine.run("sh", "-c", end)
+    assert list_warnings(machine, sid, config) == [name]
     assert_stops(machine, sid, config)
+    assert list_warnings(machine, sid, config) == [name]
+    assert name in find_escape(machine, sid, config)
+    declared = {**config, "holds": [name]}
+    assert not list_warnings(machine, sid, declared)
+    assert_stop_fails(machine, sid, declared, f"it still holds {name}")
+    machine.run("sh", "-c", end)
+    assert_stops(machine, sid, declared)
+    assert not list_warnings(machine, sid, config)
+
+
+def test_local_mounts_and_workloads_of_users_are_no_warning(machine: SystemdMachine) -> None:
+    """The start has not ended for hacore until the next probe."""
+    machine.call_resource("start", "proc:it", PLAIN)
+    machine.run("sh", "-c", "mkdir /run/a; mount --mkdir --bind /run/a /run/b; mount --mkdir -t tmpfs none /run/c")
+    populate(machine, f"{USER_MANAGER}/user.slice/libpod-{CONTAINER_ID}.scope")
+    populate(machine, "user.slice/user-7.slice/session-c1.scope")
+    populate(machine, "lxc/100")
+    populate(machine, f"system.slice/docker-{CONTAINER_ID}.scope")
+    assert list_warnings(machine, "proc:it", PLAIN) == [f"container:{CONTAINER_ID[:12]}", "guest:100"]
+
+
+@needs_disk
+def test_declared_mount_that_only_another_namespace_has_fails_the_stop(machine: SystemdMachine) -> None:
+    config = {"command": f"{MOUNT_DISK}; exec sleep 1000", "holds": ["mount:/run/data"]}
+    machine.call_resource("start", "proc:it", config)
+    machine.run("systemd-run", "--service-type=exec", "--unit=copy", "unshare", "--mount", "sleep", "1000")
+    machine.run("sh", "-c", "until pgrep -x sleep --count | grep -x 2; do sleep 0.02; done; umount /run/data")
+    assert_stop_fails(machine, "proc:it", config, "it still holds mount:/run/data")
+    machine.run("systemctl", "stop", "copy")
+    assert_stops(machine, "proc:it", config)
+
+
+@pytest.mark.parametrize("sid", ["unit:it", "unit:it.timer"])
+def test_exec_line_that_calls_an_engine_needs_a_declaration(machine: SystemdMachine, sid: str) -> None:
+    def check(*holds: str) -> str:
+        return machine.run(
+            "env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", CHECK_HOLDS, sid, *holds, check=False
+        ).stderr
+
+    machine.write_unit("it.service", f"{SLEEP}\nExecStop=/usr/bin/docker compose down")
+    assert "calls docker" in check()
+    assert not check("container:it")
 
 
 @needs("ip", f"{AGENTS}/heartbeat/IPaddr2")
@@ -132,13 +190,16 @@ def test_plain_services_are_contained_next_to_each_other_and_to_routine_changes(
     machine.write_file(f"{UNITS}/backup.timer", "[Timer]\nOnActiveSec=1000\n")
     machine.run("sh", "-c", "systemctl start backup.timer backup; mount --mkdir -t tmpfs tmpfs /run/user/0")
     for sid, config in services.items():
+        assert not list_warnings(machine, sid, config)
         assert not find_escape(machine, sid, config)
         machine.call_resource("kill", sid, config)
 
 
 def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine: SystemdMachine) -> None:
     machine.call_resource("start", "proc:it", PLAIN)
+    assert not list_warnings(machine, "proc:it", PLAIN)
     machine.run("sh", "-c", GUEST)
+    assert not list_warnings(machine, "proc:it", PLAIN)
     assert "guest.service" in find_escape(machine, "proc:it", PLAIN)
     assert_stops(machine, "proc:it", PLAIN)
     machine.run("systemctl", "is-active", "guest")
@@ -150,66 +211,46 @@ def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine
     for group in ("../session-3.scope", "init.scope", "session.slice/dbus.service", "user.slice/podman-pause-1f.scope"):
         populate(machine, f"{USER_MANAGER}/{group}")
     assert not find_escape(machine, "unit:it", {})
-    for group in (
-        f"{USER_MANAGER}/user.slice/libpod-1f.scope",
-        f"{USER_MANAGER}/app.slice/it.service",
-        "qemu.slice/100.scope",
-        "lxc/100/ns/system.slice/it.service",
-    ):
+    for group, name in {
+        f"{USER_MANAGER}/user.slice/libpod-1f.scope": "libpod-1f.scope",
+        f"{USER_MANAGER}/app.slice/it.service": "app.slice/it.service",
+        "user.slice/user-7.slice/session-c1.scope": "session-c1",
+        "qemu.slice/100.scope": "guest:100",
+        "lxc/100/ns/system.slice/it.service": "guest:100",
+    }.items():
         end = populate(machine, group)
-        assert group in find_escape(machine, "unit:it", {})
+        assert name in find_escape(machine, "unit:it", {})
         machine.run("sh", "-c", end)
 
 
 @pytest.mark.parametrize(
-    ("command", "group", "is_own"),
+    ("hold", "group", "message"),
     [
-        ("podman run -d image", f"{USER_MANAGER}/user.slice/libpod-1f.scope", True),
-        ("docker exec db backup", "system.slice/docker-1f.scope", False),
-        pytest.param("podman run --cgroups=split image", "box.slice/libpod-1f.scope", False, marks=pytest.mark.slow),
-        pytest.param("qm start 100", "qemu.slice/100.scope", True, marks=pytest.mark.slow),
-        pytest.param("server start --port 100", "lxc.monitor/100", False, marks=pytest.mark.slow),
+        ("guest:100", "qemu.slice/100.scope", "it still holds guest:100"),
+        ("container:web", f"system.slice/docker-{CONTAINER_ID}.scope", "their engine does not answer"),
     ],
 )
-def test_late_workload_prevents_the_stop_of_a_script_that_asks_for_it(
-    machine: SystemdMachine, command: str, group: str, is_own: bool
+def test_late_workload_prevents_the_stop_only_of_a_service_that_declares_it(
+    machine: SystemdMachine, hold: str, group: str, message: str
 ) -> None:
-    machine.write_file("/run/script", f"sleep 1000 && {command}")
-    config = {"command": "sh /run/script"}
-    machine.call_resource("start", "proc:it", config)
+    declared = {**PLAIN, "holds": [hold]}
+    services = {"proc:plain": PLAIN, "proc:it": declared}
+    for sid, config in services.items():
+        machine.call_resource("start", sid, config)
+        assert not list_warnings(machine, sid, config)
     end = populate(machine, group)
-    if is_own:
-        assert_stop_fails(machine, "proc:it", config, group)
-        machine.run("sh", "-c", end)
-    assert_stops(machine, "proc:it", config)
+    assert_stops(machine, "proc:plain", PLAIN)
+    assert_stop_fails(machine, "proc:it", declared, message)
+    machine.run("sh", "-c", end)
+    assert_stops(machine, "proc:it", declared)
 
 
 @pytest.mark.slow
-def test_session_belongs_only_to_a_service_that_changes_its_user(machine: SystemdMachine) -> None:
-    su = 'env -i systemd-run --scope --slice user-7 --unit session-c1 --uid 7 "$@"'  # the machine has no logind
-    machine.write_file("/run/su", su)
-    config = {"command": "sh /run/su setsid -f sleep 1000; exec sleep 1000"}
-    machine.call_resource("start", "proc:plain", PLAIN)
-    machine.call_resource("start", "proc:it", config)
-    assert not find_escape(machine, "proc:plain", PLAIN)
-    assert_stop_fails(machine, "proc:it", config, "session-c1")
-
-
-@pytest.mark.slow
-def test_unit_that_a_command_starts_requires_a_reset_although_it_has_a_timer(machine: SystemdMachine) -> None:
+def test_unit_that_a_command_starts_is_a_warning(machine: SystemdMachine) -> None:
     machine.write_unit("db.service", SLEEP)
-    machine.write_file(f"{UNITS}/db.timer", "[Timer]\nOnActiveSec=1000\n")
-    config = {"command": "systemctl start db.timer db; exec sleep 1000"}
+    config = {"command": "systemctl start db; exec sleep 1000"}
     machine.call_resource("start", "proc:it", config)
-    assert "db.service" in find_escape(machine, "proc:it", config)
-
-
-@pytest.mark.slow
-def test_end_of_a_set_up_workload_is_no_evidence(machine: SystemdMachine) -> None:
-    config = {"command": f"{GUEST}; exec sleep 1000"}
-    machine.call_resource("start", "proc:it", config)
-    machine.run("sh", "-c", "systemctl stop guest; systemd-run sleep 1000")
-    assert_stop_fails(machine, "proc:it", config, "/run-")
+    assert list_warnings(machine, "proc:it", config) == ["unit:db.service"]
 
 
 @needs(f"{AGENTS}/heartbeat/Filesystem")
@@ -229,18 +270,12 @@ def test_client_of_a_database_is_not_contained_but_can_be_stopped(machine: Syste
     machine.call_resource("stop", "proc:it", config, 0)
 
 
-@pytest.mark.parametrize("is_guest_older", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_killed_client_of_an_engine_is_no_evidence(machine: SystemdMachine, is_guest_older: bool) -> None:
-    start_server(machine, "Delegate=yes")
-    config = {"command": f"trap '' TERM; {PYTHON} /run/client.py"}
-    if is_guest_older:
-        machine.run("sh", "-c", GUEST)
+def test_start_lasts_while_its_command_waits_for_a_daemon_of_root(machine: SystemdMachine) -> None:
+    """The daemon creates the guest only after a while, as an engine does that must first unpack an image."""
+    start_server(machine)
+    config = {"command": f"(sleep 1; {GUEST}) & exec {PYTHON} /run/client.py"}
     machine.call_resource("start", "proc:it", config)
-    if not is_guest_older:  # as after the download of an image
-        machine.run("sh", "-c", GUEST)
-    assert_stop_fails(machine, "proc:it", config, "guest.service.* delete /run/hacore/services/proc%3Ait.footprint")
-    machine.run("rm", "/run/hacore/services/proc%3Ait.footprint")
-    assert_stops(machine, "proc:it", config)
+    assert list_warnings(machine, "proc:it", config) == ["unit:guest.service"]
 
 
 @pytest.mark.parametrize(
@@ -269,35 +304,35 @@ def test_stop_waits_for_a_guest_that_outlives_the_stop_command(machine: SystemdM
     machine.write_unit("it.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script")
     if is_adopted:
         machine.run("systemctl", "start", "it")
-    machine.call_resource("start", "unit:it", {})
-    assert_stop_fails(machine, "unit:it", {}, "guest.service")
+    machine.call_resource("start", "unit:it", HOLDS_GUEST)
+    assert_stop_fails(machine, "unit:it", HOLDS_GUEST, "guest.service")
     machine.run("sh", "-c", "(sleep 0.3; systemctl stop guest) > /dev/null 2>&1 &")
-    assert_stops(machine, "unit:it", {})
+    assert_stops(machine, "unit:it", HOLDS_GUEST)
 
 
-@pytest.mark.parametrize("order", [("leaky", "plain", "tidy"), ("plain", "tidy", "leaky")])
-def test_services_that_started_together_answer_for_their_own_guests(
-    machine: SystemdMachine, order: tuple[str, ...]
-) -> None:
+def test_services_that_started_together_share_a_warning_and_all_stop(machine: SystemdMachine) -> None:
+    sids = ["unit:leaky", "unit:plain", "unit:tidy"]
     barrier = "meet() { touch /run/$1-$2; until [ $(ls /run/$1-* | wc -l) = 3 ]; do sleep 0.02; done; }"
     guest = "[ $1 = plain ] || systemd-run --unit guest-$1 sleep 1000"
     machine.write_file("/run/script", f"{barrier}; meet began $1; {guest}; meet ended $1")
     machine.write_unit("plain.service", f"ExecStartPre=/bin/sh /run/script %N\n{SLEEP}")
     machine.write_unit("leaky.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N")
     machine.write_unit("tidy.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N\nExecStop=systemctl stop guest-%N")
-    machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", START_TOGETHER, *(f"unit:{name}" for name in order))
-    for name in order:
-        if name == "leaky":
-            assert_stop_fails(machine, "unit:leaky", {}, "guest-leaky", 0.5)
-        else:
-            assert_stops(machine, f"unit:{name}", {})
+    machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", START_TOGETHER, *sids)
+    for sid in sids:
+        assert list_warnings(machine, sid, {}) == ["unit:guest-leaky.service", "unit:guest-tidy.service"]
+    for sid in sids:
+        assert_stops(machine, sid, {})
+    assert list_warnings(machine, "unit:leaky", {}) == ["unit:guest-leaky.service"]
 
 
-def test_mount_that_a_unit_pulls_in_belongs_to_it(machine: SystemdMachine) -> None:
-    machine.write_file(f"{UNITS}/run-data.mount", "[Mount]\nWhat=/usr\nWhere=/run/data\nOptions=bind\n")
+@needs_disk
+def test_mount_that_a_unit_pulls_in_is_a_warning(machine: SystemdMachine) -> None:
+    machine.run("sh", "-c", "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk")
+    machine.write_file(f"{UNITS}/run-data.mount", "[Mount]\nWhat=/run/disk\nWhere=/run/data\nOptions=loop\n")
     machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/run/data")
     machine.call_resource("start", "unit:it", {})
-    assert_stop_fails(machine, "unit:it", {}, "mount /run/data")
+    assert list_warnings(machine, "unit:it", {}) == ["mount:/run/data"]
     machine.run("umount", "/run/data")
     assert_stops(machine, "unit:it", {})
     assert "pulls in run-data.mount" in find_escape(machine, "unit:it", {})
@@ -313,9 +348,8 @@ def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: 
     machine.run("sh", "-c", ENTER_DAEMON_GROUP)
     machine.call_resource("start", "ocf:it", config)
     assert "box.scope" in machine.run("sh", "-c", "grep ^0: /proc/$(pgrep -x sleep)/cgroup").stdout
-    for action, *arguments in (("probe",), ("stop", None)):
-        with pytest.raises(ServiceError, match=r"box\.scope"):
-            machine.call_resource(action, "ocf:it", config, *arguments)
+    assert list_warnings(machine, "ocf:it", config) == ["unit:box.scope"]
+    assert_stop_fails(machine, "ocf:it", {**config, "holds": ["unit:box.scope"]}, r"box\.scope")
 
 
 @pytest.mark.parametrize("agent", ["heartbeat:docker", "heartbeat:LVM-activate", "own:agent"])

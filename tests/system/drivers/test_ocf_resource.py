@@ -17,7 +17,6 @@ from hacore.linux import process_search
 from hacore.linux.control_group import find_cgroup
 from hacore.services import Config, ServiceError, ocf, validate
 from hacore.services.execution import helper_process
-from hacore.services.footprint import Footprint
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 from tests.support.needs import needs, needs_control_groups
@@ -401,7 +400,7 @@ def test_process_of_another_user_does_not_pass_for_a_start(resource: ServiceCall
     """Not even with the environment of the service, which a service may disclose."""
     agent.write("[ $1 = monitor ] && exit 7; exit 0")
     resource.start(SID, agent.config)
-    Footprint(resource.home, SID, "").forget()  # it shows that the start has ended
+    ServiceProcesses(resource.home, SID).file(".starting").touch()  # as after a start whose LRM was killed
     mark = ServiceProcesses(resource.home, SID).read_mark()
     words = ["sh", "-c", "echo; sleep 1000; true", str(agent.path), "start"]
     for user, passes in ((0, True), (NOBODY_UID, False)):

@@ -157,8 +157,8 @@ def test_mount_that_an_interrupted_job_leaves_prevents_the_move(machine: Systemd
     machine.call_resource("start", SID, {})
     machine.run("systemctl", "start", "--no-block", "it")
     wait_until(machine, "pgrep -xf 'sleep 1000'")
-    with pytest.raises(ServiceError, match="it has left the mount /run/it-mount"):
-        machine.call_resource("stop", SID, {}, 0.2)
+    with pytest.raises(ServiceError, match="it still holds mount:/run/it-mount"):
+        machine.call_resource("stop", SID, {"holds": ["mount:/run/it-mount"]}, 0.2)
     machine.run("umount", "/run/it-mount")
     assert not is_running(machine, SID)
 

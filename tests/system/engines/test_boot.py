@@ -11,7 +11,10 @@ GUEST = "--set agent=heartbeat:VirtualDomain --set parameters.config=/srv/app.xm
 
 @pytest.mark.parametrize(
     ("sid", "options", "advice"),
-    [("unit:app", "", "restart policy unless-stopped"), ("ocf:app", GUEST, "virsh autostart --disable app")],
+    [
+        ("unit:app", "--holds container:app", "restart policy unless-stopped"),
+        ("ocf:app", GUEST, "virsh autostart --disable app"),
+    ],
     ids=["compose", "libvirt"],
 )
 def test_service_that_its_engine_would_start_at_boot_is_refused(
@@ -24,7 +27,7 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
     cluster.add(sid, f"{options} --state stopped")
     for machine in cluster.both:
         machine.write_project("app", "unless-stopped")
-        machine.run_ok("virsh autostart app")
+        machine.run_ok("virsh autostart app; cd /srv/app; docker compose create")
     cluster.a.run(f"hacore start {sid}")
     cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
     assert not any(machine.is_running("app") for machine in cluster.both), "it would run twice after a power loss"
@@ -61,7 +64,7 @@ def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluste
         machine.write_project("app")
         machine.define_guest("vm")
         machine.write_unit("vm", "Type=oneshot\nRemainAfterExit=yes\nExecStart=virsh start vm")
-    cluster.add("group:both", "--members unit:app,unit:vm")
+    cluster.add("group:both", "--members unit:app,unit:vm --holds container:app --holds guest:vm")
     cluster.wait_for("the start", lambda: "running" in cluster.read_state("group:both"))
     cluster.a.run_ok("docker update --restart=always app-web-1; virsh autostart vm")
     cluster.a.power_off()
@@ -78,7 +81,7 @@ def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineClust
     cluster.a.write_project("app", "always")
     cluster.a.define_guest("other")
     cluster.a.run_ok("systemctl start app; virsh autostart other")
-    assert "restart policy always" in cluster.a.run("hacore add unit:app --node a").stderr
+    assert "restart policy always" in cluster.a.run("hacore add unit:app --node a --holds container:app").stderr
     assert "unit:app" not in cluster.a.run_ok("hacore config")
     warnings = cluster.a.run_ok("hacore doctor | grep ^warn")
     assert "docker update --restart=no app-web-1" in warnings

@@ -1,6 +1,7 @@
 """A node is cut off while it has a service that survives the stop of its unit, and that is declared safe to kill.
 
-Each case has a cluster of its own, because the reset that one service causes would also end the others.
+Each case has a cluster of its own, because the reset that one service causes would also end the others. Each
+service declares that it holds nothing, so the reset must follow from what the node finds by itself.
 """
 
 from collections.abc import Callable
@@ -12,7 +13,7 @@ pytestmark = LAB_MARKS
 
 def check_failover(cluster: EngineCluster, is_on: Callable[[EngineMachine], bool], fault: str = "") -> None:
     """Start unit:app on a, run ``fault`` there, and cut a off: the service must be gone there when b has it."""
-    cluster.add("unit:app", "--if-isolated kill --no-shared-storage")
+    cluster.add("unit:app", "--if-isolated kill --no-shared-storage --holds nothing")
     cluster.wait_for("the start", lambda: is_on(cluster.a) and "running" in cluster.read_state("unit:app"))
     cluster.a.run_ok(fault)
     cluster.net.unplug(0)

@@ -10,6 +10,7 @@ from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 pytestmark = LAB_MARKS
 
 APP = f"--name app {IMAGE} work app"
+HOLDS: Config = {"holds": ["container:app", "guest:app"]}
 EACH_ENGINE = pytest.mark.parametrize("engine", ["docker", "podman"])
 
 
@@ -22,26 +23,25 @@ def _remove_app(machine: EngineMachine) -> Iterator[None]:
     """)
 
 
-def read_refusal(machine: EngineMachine, sid: str = "unit:app", config: Config | None = None) -> str:
-    answer = machine.call_driver("start", sid, config or {})
+def read_refusal(machine: EngineMachine, sid: str = "unit:app", config: Config = HOLDS) -> str:
+    answer = machine.call_driver("start", sid, config)
     assert answer.startswith("StartRefusedError")
     assert not machine.is_running("app")
     return answer
 
 
 def check_start(machine: EngineMachine) -> None:
-    assert machine.call_driver("start", "unit:app", {}) == "None"
+    assert machine.call_driver("start", "unit:app", HOLDS) == "None"
     assert machine.is_running("app")
 
 
 @EACH_ENGINE
-def test_restart_option_is_refused(machine: EngineMachine, engine: str) -> None:
-    command = f"{engine} run --restart always {APP}"
-    machine.write_unit("app", f"ExecStart={command}")
+def test_restart_option_of_an_agent_stops_its_container(machine: EngineMachine, engine: str) -> None:
+    """tests/unit/cli/test_holds.py has the option on a command line."""
     parameters = {"image": IMAGE, "run_cmd": "work app", "run_opts": "--restart=on-failure:3"}
-    assert "policy always" in read_refusal(machine)
-    assert "policy always" in read_refusal(machine, "proc:app", {"command": f"exec {command}"})
-    assert "on-failure" in read_refusal(machine, "ocf:app", {"agent": f"heartbeat:{engine}", "parameters": parameters})
+    config = {"agent": f"heartbeat:{engine}", "parameters": parameters}
+    assert "restart policy on-failure" in machine.call_driver("start", "ocf:app", config)
+    assert not machine.is_running("app")
 
 
 @EACH_ENGINE
@@ -54,13 +54,15 @@ def test_existing_container_is_refused_until_the_advice_is_followed(machine: Eng
 
 
 @pytest.mark.parametrize("setting", ["restart: '${POLICY:-no}'", "deploy: {restart_policy: {condition: any}}"])
-def test_compose_override_behind_a_script_is_refused(machine: EngineMachine, setting: str) -> None:
+def test_compose_override_behind_a_script_stops_the_service(machine: EngineMachine, setting: str) -> None:
     machine.write_project("app")
     machine.write("/srv/app/site.yml", f"services:\n  web: {{{setting}}}")
     machine.write("/srv/app/up", 'cd "$(dirname "$0")"\ndocker compose -f docker-compose.yml --file=site.yml up -d')
     machine.write("/srv/app/variables", "POLICY='always'")
-    machine.write_unit("app", ONESHOT, "EnvironmentFile=/srv/app/variables", "ExecStart=sh /srv/app/up")
-    assert "Compose files set the restart policy" in read_refusal(machine)
+    commands = "ExecStart=sh /srv/app/up", "ExecStop=docker compose -p app down"
+    machine.write_unit("app", ONESHOT, "EnvironmentFile=/srv/app/variables", *commands)
+    assert "the container app-web-1 has the restart policy always" in machine.call_driver("start", "unit:app", HOLDS)
+    assert not machine.is_running("app")
 
 
 def test_compose_agent_is_refused(machine: EngineMachine) -> None:
@@ -75,25 +77,25 @@ def test_policy_of_an_unrelated_container_does_not_count(machine: EngineMachine)
     check_start(machine)
 
 
-def test_container_that_starts_with_the_engine_does_not_count(machine: EngineMachine) -> None:
+def test_container_that_starts_with_the_engine_prevents_neither_start_nor_stop(machine: EngineMachine) -> None:
     """As at boot, dockerd starts an unrelated container while the unit waits for dockerd."""
     machine.write_project("app")
     machine.run_ok(f"""docker stop $(docker run -d --restart always {IMAGE} work other); systemctl stop docker.service
         printf '[Unit]\\nRequires=docker.service\\nAfter=docker.service' >> /etc/systemd/system/app.service""")
     check_start(machine)
-    assert machine.call_driver("stop", "unit:app", {}, 20) == "None"
+    assert machine.call_driver("stop", "unit:app", HOLDS, 20) == "None"
     assert machine.is_running("other")
 
 
-def test_stopped_engine_is_neither_started_nor_claimed_as_checked(machine: EngineMachine) -> None:
-    machine.run_ok(f"docker create {APP}")
+def test_stopped_engine_is_not_started_by_the_search(machine: EngineMachine) -> None:
+    machine.run_ok(f"docker create --restart=always {APP}")
     machine.write_unit("app", "ExecStart=docker start -a app")
-    assert "the container app" in machine.call_driver("check_starters", "unit:app", {})
+    assert "the container app" in machine.call_driver("check_starters", "unit:app", HOLDS)
     machine.run_ok("systemctl stop docker.service")
-    assert "container" not in machine.call_driver("check_starters", "unit:app", {})
+    assert "container" not in machine.call_driver("check_starters", "unit:app", HOLDS)
     machine.write_project("app")
-    machine.run_ok("systemctl daemon-reload")
-    assert "its Compose files" in machine.call_driver("check_starters", "unit:app", {})
+    agent = {"agent": "heartbeat:docker-compose", "parameters": {"dirpath": "/srv/app"}}
+    assert "Starters(found=()" in machine.call_driver("check_starters", "ocf:app", agent)
     assert not machine.has("pgrep dockerd")
 
 
@@ -118,5 +120,5 @@ def test_quadlet_unit_is_refused_until_its_install_section_is_removed(machine: E
 def test_policy_that_shows_only_after_the_start_stops_the_service(machine: EngineMachine, engine: str) -> None:
     machine.write("/srv/app/up.py", f"import os; os.system('{engine} run -d --restart always {APP}')")
     machine.write_unit("app", ONESHOT, "ExecStart=python3 /srv/app/up.py", f"ExecStop={engine} rm -f app")
-    assert "the container app has the restart policy always" in machine.call_driver("start", "unit:app", {})
+    assert "the container app has the restart policy always" in machine.call_driver("start", "unit:app", HOLDS)
     assert not machine.is_running("app")

@@ -7,6 +7,7 @@ from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineCluster
 pytestmark = LAB_MARKS
 
 CONTAINER = f"--set parameters.image={IMAGE} --set 'parameters.run_cmd=work app'"
+SLOW_STOP = "--stop-timeout 2 --holds container:app"
 AGENT_OPTIONS = {"docker": CONTAINER, "docker-compose": "--set parameters.dirpath=/srv/app"}
 
 
@@ -40,7 +41,8 @@ def test_container_of_a_stopped_engine_does_not_run_twice(cluster: EngineCluster
 def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: EngineCluster) -> None:
     cluster.a.define_guest("app")
     cluster.a.write_unit("app", ONESHOT, "ExecStart=virsh start app", "ExecStop=virsh shutdown app")
-    start(cluster, "unit:app", "--stop-timeout 3")
+    assert "the type libvirt" in cluster.a.run("hacore add unit:app --node a").stderr
+    start(cluster, "unit:app", "--stop-timeout 3 --holds guest:app")
     cluster.a.run("hacore stop unit:app")
     cluster.wait_for("the end of the stop", lambda: {"stopped", "error"} & {*cluster.read_state("unit:app")})
     assert "error" in cluster.read_state("unit:app") or not cluster.a.is_running("app"), cluster.describe()
@@ -49,14 +51,28 @@ def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: Eng
 def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCluster) -> None:
     for machine in cluster.both:
         machine.write_project("app")
-    start(cluster, "unit:app", "--stop-timeout 3")
+    start(cluster, "unit:app", "--stop-timeout 3 --holds container:app")
     cluster.a.run_ok("rm /srv/app/docker-compose.yml")
     check_move(cluster, "unit:app")
 
 
 def test_container_that_outlasts_its_client_does_not_run_twice(cluster: EngineCluster) -> None:
-    start(cluster, "proc:app", f"--stop-timeout 2 --command 'exec docker run --rm --name app {IMAGE} work app slow'")
+    start(cluster, "proc:app", f"{SLOW_STOP} --command 'exec docker run --rm --name app {IMAGE} work app slow'")
     check_move(cluster, "proc:app")
+
+
+def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: EngineCluster) -> None:
+    for machine in cluster.both:
+        machine.write_project("app")
+        machine.write("/srv/app/run", "cd /srv/app; docker compose $1")
+        machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
+    start(cluster, "unit:app")
+    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'hacore dismiss container:app'"))
+    assert "may belong to it" in cluster.b.run("hacore relocate unit:app b").stderr
+    assert cluster.a.is_running("app")
+    cluster.b.run_ok("hacore set unit:app --holds container:app; hacore relocate unit:app b")
+    cluster.wait_for("the move", lambda: cluster.b.is_running("app"))
+    assert not cluster.a.is_running("app")
 
 
 def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster) -> None:
@@ -71,7 +87,7 @@ def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster
 
 
 def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster) -> None:
-    start(cluster, "proc:app", f"--stop-timeout 2 --command 'exec podman run --rm --name app {IMAGE} work app slow'")
+    start(cluster, "proc:app", f"{SLOW_STOP} --command 'exec podman run --rm --name app {IMAGE} work app slow'")
     cluster.a.run("hacore stop proc:app")
     cluster.wait_for("the stop", lambda: "stopped" in cluster.read_state("proc:app"))
     assert not cluster.a.is_running("app")

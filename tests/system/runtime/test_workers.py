@@ -3,8 +3,6 @@
 import fcntl
 import os
 import signal
-import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -20,9 +18,8 @@ from hacore.linux.process_search import find_process
 from hacore.node.reports import worker_progress
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
-from hacore.services import local_host, split_config
-from hacore.services.footprint import Footprint
-from hacore.services.proc import MAX_DELEGATING_STARTS, ProcessDriver
+from hacore.services import footprint, local_host, split_config
+from hacore.services.proc import ProcessDriver
 from tests.support.store_locations import becomes_true
 
 SID, ADDRESS = "ocf:it", "ocf:address"
@@ -157,7 +154,7 @@ def test_failed_service_is_stopped_although_the_search_for_its_remains_fails(
     def fail(_: object) -> None:
         raise OSError("no answer")
 
-    monkeypatch.setattr(Footprint, "list_leftovers", fail)
+    monkeypatch.setattr(footprint, "find_held", fail)
     assert (node.run_job("watch", 1), node.agent_calls()) == ("unknown", ["monitor", "stop"])
     assert node.has_failed_cleanup
 
@@ -225,28 +222,6 @@ def test_only_a_watched_process_without_a_health_check_is_self_reporting(node: W
     assert is_self_reporting("watch")
     assert not is_self_reporting("watch", checks={"": {"command": "true"}})
     assert not is_self_reporting("request_stop")
-
-
-def test_few_commands_that_seem_to_delegate_start_together(node: WorkerNode) -> None:
-    commands = {f"proc:s{n}": "true container run; exec sleep 1000" for n in range(MAX_DELEGATING_STARTS + 1)}
-    commands["proc:plain"] = "exec sleep 1000"
-    settling, may_end = [], threading.Event()
-
-    def settle(footprint: Footprint, *_: object) -> None:
-        settling.append(footprint.sid)
-        may_end.wait(60)
-
-    with patch.object(Footprint, "settle", settle):
-        for sid, command in commands.items():
-            node.workers.spawn(Spawn(Job("1", sid, "started", {"command": command})))
-        assert becomes_true(lambda: "proc:plain" in settling and len(settling) > MAX_DELEGATING_STARTS)
-        time.sleep(0.5)
-        together = len(settling)
-        may_end.set()
-        assert becomes_true(lambda: not node.workers.list_jobs())
-    for sid, command in commands.items():
-        node.workers.get_driver(sid).stop(sid, {"command": command}, 0)
-    assert (together, len(settling)) == (len(commands) - 1, len(commands))
 
 
 def test_subclass_of_a_self_reporting_driver_is_probed_regularly() -> None:

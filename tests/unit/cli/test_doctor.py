@@ -276,7 +276,7 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     ),
     "autostart_found": (
         "warn",
-        lambda host: host.patch.setattr(doctor, "check_machine", lambda: SimpleNamespace(found=["a guest starts"])),
+        lambda host: host.patch.setattr(doctor, "check_starters", lambda: SimpleNamespace(found=["a guest starts"])),
     ),
     "compaction_off": ("warn", fill_etcd),
     "corosync_little_headroom": ("warn", pretend_pmxcfs),

@@ -319,6 +319,8 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "member_health": {},
         "optional_members": [],
         "stopped_members": [],
+        "holds": [],
+        "dismissed": [],
     }
     lines = populated_cluster.run_ok("config").splitlines()
     assert [line for line in lines if not line.startswith(" ")] == list(shown)

@@ -216,6 +216,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
     WarningCode.OPERATION_RUNNING: Example(lrm=BACKUP),
     WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
+    WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
     WarningCode.MOVE_FAILED: Example(
         record={"failed_target": "node2"}, status={"failures": {"node2": {WEB: 1}}}, documents=PREFERS_NODE2
     ),

@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple, TypeAlias
 from hacore.core.documents.node_reports import describe_doubtful_start, describe_outdated_replica
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import UNREADABLE, NodeFailure, Resource, ServiceRecord, Settings
+from hacore.core.documents.unowned import FENCED_STATES, Unowned
 from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
 from hacore.core.protocol.requests import Busy
@@ -79,6 +80,23 @@ class _MaintenanceFilter(NodeFilter):
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         return nodes - placement.draining
+
+
+class _UnownedFilter(NodeFilter):
+    """Keeps a service and its companions on a node with a side effect that no service owns, unless it is fenced."""
+
+    advice = "or declare it, as `hacore status` shows"
+    depends_on_all_services = False
+
+    def explain(self, placement: Placement, sid: str, node: str) -> str:
+        for companion in placement.rules.companions(sid):
+            found = placement.unowned.get(companion)
+            if found and found.node != node and placement.is_unfenced_on(sid, found.node):
+                return f"{found.describe(companion)}; {found.advice}"
+        return ""
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        return super().keep(placement, sid, nodes) if placement.unowned else nodes
 
 
 class _RuleFilter(NodeFilter):
@@ -216,6 +234,7 @@ FILTERS: tuple[NodeFilter, ...] = (
     STRICT_RULE,
     _DefectFilter(),
     _MaintenanceFilter(),
+    _UnownedFilter(),
     REPLICA,
     NODE_CHECK,
     APART,
@@ -296,6 +315,7 @@ class Placement:
         checks: CheckReports = NO_CHECKS,
         draining: frozenset[str] = frozenset(),
         busy: Mapping[str, Busy] | None = None,
+        unowned: Mapping[str, Unowned] | None = None,
         version: int = 0,
     ) -> None:
         self.rules = rules
@@ -308,6 +328,8 @@ class Placement:
         """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
         self.busy = busy or {}
         """By service: the operation outside hacore that holds it on its node."""
+        self.unowned = unowned or {}
+        """By service: the side effects that keep it on its node."""
         self.recent_failures = recent_failures
         self.version = self._first_version = version
         """Changes whenever any service occupies other nodes than before."""
@@ -395,6 +417,11 @@ class Placement:
     def nodes_of(self, sid: str) -> tuple[str, ...]:
         """The online nodes that the service occupies: first its node, then the target of its move."""
         return self._occupied.get(sid, _NOWHERE).nodes
+
+    def is_unfenced_on(self, sid: str, node: str) -> bool:
+        """Whether the service is assigned to the node, and does not leave it by fencing."""
+        record = self._records.get(sid)
+        return record is not None and record.node == node and record.state not in FENCED_STATES
 
     def resource(self, sid: str) -> Resource:
         """The settings of the service. Its ``node`` may be outdated: use :meth:`nodes_of`."""

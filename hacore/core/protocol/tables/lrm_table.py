@@ -93,7 +93,8 @@ POLICY_FREEZE = Fact(
 POLICY_MIGRATE = Fact(
     "POLICY_MIGRATE",
     FactSource.READ,
-    "The shutdown policy moves services away before a shutdown, or a stop for it is overdue; and they can move.",
+    "The shutdown policy moves services away before a shutdown, or a stop for it is overdue, or a failover must wait "
+    "for a side effect that no service owns; and they can move.",
 )
 MODE_ACTIVE = Fact("MODE_ACTIVE", FactSource.READ, "This LRM's published mode is active.")
 MODE_IDLE = Fact("MODE_IDLE", FactSource.READ, "This LRM's published mode is idle.")

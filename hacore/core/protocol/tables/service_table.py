@@ -45,6 +45,9 @@ transaction by the row ``crm.master.write``.
     a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
     Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
     it becomes ``new`` there, and if that node is lost, it waits as in 7.
+11. Something that no service owns may have appeared during the start of a service, such as a container. A stop does not
+    show its end, and neither does a lock that the LRM has released. So placement finds no other node for the service,
+    and its node counts as lost only if its watchdog must be armed, or if it is verified to be off.
 """
 
 WANT_STARTED = Fact(
@@ -114,7 +117,7 @@ NODE_LOST = Fact(
     "NODE_LOST",
     FactSource.READ,
     "The service's node was last seen online longer ago than the offline delay, or reports that it cannot run "
-    "services, or an operator requests its fencing.",
+    "services, or an operator requests its fencing. Rule 11 has an exception.",
 )
 NODE_OVERDUE = Fact(
     "NODE_OVERDUE",
@@ -167,7 +170,7 @@ RELOCATE_REQUESTED = Fact(
 CONFIGURED_ELSEWHERE = Fact(
     "CONFIGURED_ELSEWHERE",
     FactSource.READ,
-    "The resources document places the service on another node than the record does.",
+    "The resources document places the service on another node than the record does, and no side effect prevents that.",
 )
 MAY_RUN_AT_TARGET = Fact(
     "MAY_RUN_AT_TARGET",

@@ -84,7 +84,11 @@ RECOVERED = Fact(
 DATA_TO_SEND = Fact(
     "DATA_TO_SEND", FactSource.LOCAL, "The service is being moved, and the last probe found data on this node only."
 )
-PINNED = Fact("PINNED", FactSource.DEVICE, "The service is being moved, and has data that cannot leave this node.")
+PINNED = Fact(
+    "PINNED",
+    FactSource.DEVICE,
+    "The service is being moved, and has data that cannot leave this node, or a side effect that no service owns.",
+)
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")

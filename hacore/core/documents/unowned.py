@@ -1,0 +1,88 @@
+"""The side effects that no service owns, and the services that they keep on their node.
+
+A side effect is a container, guest, unit, mount or address that outlives the processes which have created it. Each LRM
+publishes those that appeared while a service was starting, as long as they exist. The kernel does not record who has
+asked for one, so only an operator can decide: by declaring that a service holds it, or by dismissing it.
+
+Until then, a stop would not show that all of the service has ended. So the service leaves its node only after a reset
+or a power-off, which ends the side effect, too. :mod:`hacore.core.evidence.side_effects` lists who enforces that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from shlex import join
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, lrm_of, resources_of, status_of
+from hacore.core.protocol.requests import Snapshot
+
+FENCED_STATES = frozenset({"fence", "recovery"})
+"""The states in which a service leaves its node whatever has appeared there."""
+
+
+class Unowned(NamedTuple):
+    """What has appeared on a node during the start of a service, and is neither declared nor dismissed."""
+
+    node: str
+    names: tuple[str, ...]
+
+    def describe(self, sid: str) -> str:
+        """Return the problem as a clause."""
+        return f"{' and '.join(self.names)} appeared on {self.node} while {sid} was starting, and may belong to it"
+
+    @property
+    def advice(self) -> str:
+        """The command that releases all services which were starting at that time."""
+        return f"if that belongs to no service, run `hacore dismiss {join(self.names)}`"
+
+
+def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:
+    """Return what the services of a node have declared that they hold."""
+    return {name for resource in resources.values() if resource.node == node for name in resource.holds}
+
+
+def select_unowned(
+    node: str,
+    appeared: Mapping[str, Sequence[str]],
+    records: Mapping[str, ServiceRecord],
+    resources: Mapping[str, Resource],
+) -> dict[str, Unowned]:
+    """Return the services that must stay on the node. ``appeared`` is its ``LrmStatus.side_effects``."""
+    declared = list_declared(resources, node) if appeared else set()
+    found = {}
+    for sid in sorted(appeared.keys() & records.keys() & resources.keys()):
+        names = tuple(name for name in appeared[sid] if name not in declared and name not in resources[sid].dismissed)
+        if names and records[sid].node == node:
+            found[sid] = Unowned(node, names)
+    return found
+
+
+def join_unowned(
+    lrms: Mapping[str, LrmStatus], records: Mapping[str, ServiceRecord], resources: Mapping[str, Resource]
+) -> dict[str, Unowned]:
+    """Return the services that must stay on their node, by the reports of all these LRMs."""
+    found: dict[str, Unowned] = {}
+    for node, lrm in sorted(lrms.items()):
+        found |= select_unowned(node, lrm.side_effects, records, resources)
+    return {sid: unowned for sid, unowned in found.items() if records[sid].state not in FENCED_STATES}
+
+
+def unowned_of(snapshot: Snapshot) -> dict[str, Unowned]:
+    """Return the services that must stay on their node. Raises DocumentError."""
+    records = status_of(snapshot).services
+    lrms = {node: lrm_of(snapshot, node) for node in {record.node for record in records.values()}}
+    return join_unowned(lrms, records, resources_of(snapshot))
+
+
+def add_dismissals(
+    resources: Mapping[str, Resource], unowned: Mapping[str, Unowned], names: Collection[str]
+) -> dict[str, Resource]:
+    """Return all services, with these side effects dismissed for those that they keep on a node."""
+    changed = {
+        sid: replace(resources[sid], dismissed=[*resources[sid].dismissed, *(it for it in found.names if it in names)])
+        for sid, found in unowned.items()
+    }
+    return {**resources, **changed}

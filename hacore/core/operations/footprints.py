@@ -1,0 +1,119 @@
+"""Record the side effects of a service's starts. :mod:`hacore.core.evidence.side_effects` has the rules."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from hacore.core.documents.schema import NOTHING
+from hacore.core.evidence.observations import Leftover, Unknown
+from hacore.core.evidence.side_effects import Baseline, Footprint, list_appeared, list_foreign, list_unexplained
+from hacore.core.operations.driver import Part, ServiceError, Starters
+
+
+class SideEffectHost(ABC):
+    """The side effects on a node, and its footprints. Each method may raise :class:`ServiceError`."""
+
+    @abstractmethod
+    def read(self, part: Part) -> Footprint:
+        """Return the footprint of this boot; an empty one if there is none."""
+
+    @abstractmethod
+    def read_all(self) -> Iterable[Footprint]:
+        """Return the footprints of this boot that can be read."""
+
+    @abstractmethod
+    def write(self, part: Part, footprint: Footprint) -> None:
+        """Replace the footprint, so that the next LRM finds it."""
+
+    @abstractmethod
+    def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
+        """Return the machine as it is now. Its time is the start of the oldest of these processes, if there are any."""
+
+    @abstractmethod
+    def list_newer(self, baseline: Baseline) -> Mapping[str, bool]:
+        """Return the side effects that have appeared since, each with whether only root can have created it."""
+
+    @abstractmethod
+    def find_held(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
+        """Return those of the side effects that may exist, each with the observation."""
+
+    @abstractmethod
+    def check_starters(self, names: Collection[str]) -> Starters:
+        """Search these containers for restart policies, and these guests for autostart."""
+
+
+@dataclass(frozen=True)
+class Footprints:
+    """The side effects of one service. Its methods may raise :class:`ServiceError`."""
+
+    host: SideEffectHost
+    holds: Collection[str] = ()
+    unrelated: Collection[str] = ()
+    """See :class:`hacore.core.protocol.requests.Job` for both."""
+
+    @property
+    def _declared(self) -> list[str]:
+        return [name for name in self.holds if name != NOTHING]
+
+    def check_starters(self) -> Starters:
+        """Search the declared containers and guests."""
+        return self.host.check_starters(self._declared)
+
+    def observe_declared(self) -> list[Leftover | Unknown]:
+        """Return the declared side effects that have not ended."""
+        return [*self.host.find_held(self._declared).values()]
+
+    def is_disk(self, part: Part) -> bool:
+        """Whether the part is known to manage a mount."""
+        with suppress(ServiceError):
+            return any(name.startswith("mount:") for name in self.host.read(part).managed)
+        return False
+
+    def record_start(self, part: Part, managed: tuple[str, ...], *, is_watched: bool) -> None:
+        """Record that a start begins. It lasts until :meth:`update` ends it, also if the LRM is killed meanwhile."""
+        earlier: tuple[str, ...] = ()
+        with suppress(ServiceError):  # a damaged footprint must not keep the service down
+            earlier = self.update(part)
+        baseline = self.host.take_baseline() if is_watched else None
+        self.host.write(part, Footprint(managed, baseline, is_watched, earlier))
+
+    def record_adoption(self, part: Part, managed: tuple[str, ...]) -> None:
+        """Record what a service manages that was found running, such as a guest after a live move."""
+        old = self.host.read(part)
+        self.host.write(part, Footprint(managed, old.baseline, old.is_starting, old.appeared))
+
+    def record_end(self, part: Part) -> None:
+        """Record that the processes have ended. If that fails, the next probe or start does it."""
+        with suppress(ServiceError):  # a full disk must not prevent a stop
+            if self.host.read(part) != Footprint():
+                self.host.write(part, Footprint(appeared=self.update(part)))
+
+    def update(self, part: Part, *, is_start_pending: bool = False) -> tuple[str, ...]:
+        """Return what has appeared during the starts, and record that the start has ended unless it is pending."""
+        old = self.host.read(part)
+        newer = self.host.list_newer(old.baseline) if old.baseline and old.is_starting else {}
+        names = self._drop_managed(list_appeared(old, newer))
+        # Explained ones stay without a check, so that the warning returns if an operator removes the declaration.
+        unexplained = list_unexplained(names, self.holds, self.unrelated)
+        ended = {*unexplained}.difference(self.host.find_held(unexplained))
+        appeared = tuple(name for name in names if name not in ended)
+        if (new := Footprint(old.managed, old.baseline, old.is_starting and is_start_pending, appeared)) != old:
+            with suppress(ServiceError):  # the next probe finds at least as much
+                self.host.write(part, new)
+        return appeared
+
+    def explain_survivor(self, part: Part, baseline: Baseline | None) -> str:
+        """Return which side effect a kill may leave; "" if there is none."""
+        if self._declared:
+            return f"it holds {self._declared[0]}, which a kill of its processes does not end"
+        newer = self.host.list_newer(baseline) if baseline else {}
+        names = self._drop_managed({*newer, *self.host.read(part).appeared})
+        found = list_unexplained(names, self.holds, self.unrelated)
+        return f"{' and '.join(found)} appeared since its start, and may belong to it" if found else ""
+
+    def _drop_managed(self, names: Collection[str]) -> list[str]:
+        # The footprints are read after the survey, because each is written before its service's side effects appear.
+        return list_foreign(names, self.host.read_all()) if names else []

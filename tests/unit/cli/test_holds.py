@@ -1,0 +1,114 @@
+"""Declarations of what a service holds, and the dismissal of a warning. Units are in tests/system/drivers."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.core.documents.schema import STATUS, lrm_key, resources_of
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
+
+WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
+
+
+@pytest.mark.parametrize(
+    ("command", "advice", "hold"),
+    [
+        ("exec /usr/bin/docker run --rm image", "the type container", "container:web"),
+        ("cd /srv;docker-compose up", "the type container", "container:srv"),
+        ("sleep 4; podman rm web; podman run -d image", "the type container", "container:web"),
+        ("sh -c 'virsh start db'", "the type libvirt", "guest:db"),
+        ("qm start 100", "the type vm or ct", "guest:100"),
+        ("mount /dev/sdb /srv && exec ./server", "heartbeat:Filesystem", "mount:/srv"),
+    ],
+)
+def test_command_that_hands_over_its_work_needs_a_declaration(
+    cluster: FakeCluster, command: str, advice: str, hold: str
+) -> None:
+    add = ("add", WEB, "--node", "node1", "--wait", "0", "--command", command)
+    assert advice in cluster.run_refused(*add)
+    assert advice in cluster.run_refused(*add, "--holds", "address:192.0.2.7")
+    cluster.run_ok(*add, "--holds", hold)
+    assert advice in cluster.run_refused("set", WEB, "--holds", "")
+    cluster.run_ok("set", WEB, "--holds", "nothing")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "exec ./server --mount /srv",
+        "du /var/lib/docker -s",
+        "umount /srv",
+        "exec /usr/bin/dockerd -D",
+        "supervisor run --restart always",
+    ],
+)
+def test_similar_word_needs_no_declaration(cluster: FakeCluster, command: str) -> None:
+    cluster.run_ok("add", WEB, "--node", "node1", "--wait", "0", "--command", command)
+
+
+@pytest.mark.parametrize(
+    "command", ["docker --debug container run --restart=always image", "podman create --restart 'on-failure:3' image"]
+)
+def test_restart_option_is_refused_despite_a_declaration(cluster: FakeCluster, command: str) -> None:
+    assert "remove --restart" in cluster.run_refused("add", WEB, "--command", command, "--holds", "container:web")
+
+
+@pytest.mark.parametrize("hold", ["web", "mount:srv", "mount:/srv/", "address:192.0.2.7/24", "address:2001:db8:0::1"])
+def test_declaration_that_a_stop_would_never_find_is_refused(cluster: FakeCluster, hold: str) -> None:
+    refused = cluster.run("add", WEB, "--command", "true", "--holds", hold)
+    assert refused.exit_code
+    assert "write" in refused.output
+
+
+def test_change_and_cluster_file_are_checked(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.put(RESOURCES, {WEB: resource("node1")})
+    assert "--holds guest:NAME" in cluster.run_refused("set", WEB, "--command", "virsh start db")
+    file = tmp_path / "cluster.toml"
+    group = '[services."group:shop"]\nconfig.members = ["proc:app"]\nconfig.app.command = "docker start -a app"\n'
+    file.write_text(group)
+    assert "calls docker" in cluster.run_refused("apply", str(file))
+    file.write_text(group + 'holds = ["container:app"]\n')
+    cluster.run_ok("apply", str(file))
+    assert '"container:app"' in cluster.run_ok("export")
+
+
+@pytest.fixture
+def warned(cluster: FakeCluster) -> FakeCluster:
+    """A cluster in which a mount has appeared on node1 while both services were starting."""
+    records = {sid: {"state": "started", "node": "node1", "request_id": sid, "running": True} for sid in (WEB, DB)}
+    cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node1")})
+    cluster.put(STATUS, {"master": "node1", "nodes": dict.fromkeys(NODES, "online"), "services": records})
+    cluster.write(**make_report("node1", WEB, DB))
+    cluster.put(lrm_key("node1"), {**cluster.value(lrm_key("node1")), "side_effects": {WEB: [MOUNT], DB: [MOUNT]}})
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("relocate", WEB, "node2"),
+        ("migrate", WEB, "node2"),
+        ("remove", WEB, "--stop"),
+        ("remove", WEB, "--leave-running"),
+        ("set", WEB, "--state", "ignored"),
+    ],
+)
+def test_service_with_a_warning_stays(warned: FakeCluster, words: tuple[str, ...]) -> None:
+    assert f"`hacore dismiss {MOUNT}`" in warned.run_refused(*words)
+
+
+@pytest.mark.parametrize("words", [("dismiss", MOUNT), ("set", DB, "--holds", MOUNT)])
+def test_one_command_of_the_warning_releases_all_services(warned: FakeCluster, words: tuple[str, ...]) -> None:
+    assert f"`hacore {' '.join(words)}`" in " ".join(warned.run("status").output.split())
+    warned.run_ok(*words)
+    assert MOUNT not in warned.run("status").output
+    warned.run_ok("relocate", WEB, "node2")
+
+
+def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster, tmp_path: Path) -> None:
+    assert "no warning names mount:/mnt" in warned.run_refused("dismiss", "mount:/mnt")
+    file = tmp_path / "cluster.toml"
+    file.write_text(warned.run_ok("export"))
+    assert f"{DB}, {WEB}" in warned.run_ok("dismiss", MOUNT)
+    warned.run_ok("apply", str(file))
+    assert resources_of(warned.snapshot())[WEB].dismissed == [MOUNT]
