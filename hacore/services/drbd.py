@@ -36,6 +36,8 @@ from hacore.services.settings import Seconds, TypeSettings
 
 MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
 COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 20.0, 0.5
+MIN_STOP_S = 2.0
+"""A demotion cannot be forced, so even a stop without any time waits this long for udev to close the device."""
 HANDLER = " replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
 SAFE_NET_VALUES = {  # the first is DRBD's default
     "protocol": ("C",),
@@ -173,7 +175,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
                 _run(sid, "drbdsetup", "secondary", minor)  # unlike drbdadm, it needs no valid files
             require_end(sid, self.observe(sid, config))
 
-        _retry(demote, timeout_s)
+        _retry(demote, max(timeout_s, MIN_STOP_S))
         return self.observe(sid, config)
 
     def _list_nodes(self, files: str) -> tuple[str, ...]:
