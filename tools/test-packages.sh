@@ -22,12 +22,13 @@ iproute2        # network namespaces, their bridge and links
 nftables        # one-way cuts between them
 resource-agents # services of type ocf: Dummy, anything, IPaddr2
 systemd         # services of type unit: systemd in its own namespaces
+fuse3           # fake pmxcfs and watchdog drivers
+procps          # pgrep, which finds what a stop has left
 fence-agents    # power fencing: which agents can be used, and how they fail
 "
 system="$basic
 curl            # docs/howto/upgrade-etcd.md
 strace          # a slow disk for etcd
-fuse3           # fake pmxcfs and watchdog drivers
 corosync        # its timeouts, and docs/proxmox.md
 python3-venv    # the Debian package
 debhelper       # builds it

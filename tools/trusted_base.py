@@ -17,7 +17,7 @@ import grimp
 
 NODE_PACKAGES = ("hacore.node.runtime", "hacore.services", "hacore.proxmox")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
-SIMULATOR = "hacore_lab.sim.faults.fault_injection"
+SIMULATOR = "hacore_lab.sim.faults.campaign"
 VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
 
 NOT_NEEDED_FOR_SAFETY = {
@@ -34,7 +34,6 @@ NOT_NEEDED_FOR_SAFETY = {
         "services.container.container_health",
         "services.container.container_layout",
         "services.libvirt.migration_watch",
-        "services.unit.unit_hold",
     ),
     "they affect only when a daemon runs or restarts, and the tables are safe for each delay": (
         "linux.priority",

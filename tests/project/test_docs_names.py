@@ -58,8 +58,18 @@ def test_files_exist(page: Path) -> None:
     assert [path for path in PATH.findall(page.read_text()) if not (ROOT / path).exists()] == []
 
 
-def test_overviews_name_every_package() -> None:
+def test_overview_names_every_package() -> None:
     packages = {path.parent.name for path in ROOT.glob("hacore/*/__init__.py")}
-    architecture = (ROOT / "docs/architecture.md").read_text()
     assert set(re.findall(r"^    (\w+)  ", hacore.__doc__ or "", re.MULTILINE)) == packages
-    assert set(re.findall(r"\| `hacore/(\w+)", architecture)) == packages
+
+
+def test_architecture_shows_the_size_of_each_part() -> None:
+    """The sizes may be off by a tenth, so that the page need not change with each commit."""
+    rows = re.findall(r"^\| \**`([\w/]+)`\** \| ([\d,]+) \|", (ROOT / "docs/architecture.md").read_text(), re.MULTILINE)
+    parents = ("hacore", "hacore/core", "hacore/node", "hacore/admin", "hacore_lab")
+    packages = [file.parent for parent in parents for file in ROOT.glob(f"{parent}/*/__init__.py")]
+    lines = {
+        str(part.relative_to(ROOT)): sum(file.read_text().count("\n") for file in part.rglob("*.py"))
+        for part in (*packages, ROOT / "hacore_lab", ROOT / "model_check")
+    }
+    assert {part: int(size.replace(",", "")) for part, size in rows} == pytest.approx(lines, rel=0.1, abs=100)
