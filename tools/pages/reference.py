@@ -16,7 +16,7 @@ import msgspec
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
-from hacore.admin.explain.conditions import Severity, Subject, WarningCode
+from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing

@@ -1,6 +1,6 @@
 """A connection to a cluster: the entry point of the Python API.
 
-Most methods are defined in the module of their subject, as functions whose first argument is the cluster.
+Most methods are defined by its base classes, each in the module of its subject.
 """
 
 from __future__ import annotations
@@ -11,14 +11,19 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.admin.api import configuration, control, drill, edits, members, node_queries, repairs
 from hacore.admin.api.arguments import require_member
 from hacore.admin.api.control import plan_command
+from hacore.admin.api.drill import DrillController
+from hacore.admin.api.file_edits import FileEditor
+from hacore.admin.api.members import MemberEditor
+from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, DeviceStatus, query_devices
 from hacore.admin.api.redundancy import NO_QUORUM
-from hacore.admin.api.repairs import Documents
+from hacore.admin.api.repairs import Repairer
+from hacore.admin.api.service_edits import ServiceEditor
+from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
-from hacore.admin.api.store_access import StoreConnection, describe_service, open_as_operator, read
-from hacore.admin.explain.conditions import Condition
+from hacore.admin.api.store_access import describe_service, open_as_operator, read
+from hacore.admin.explain.codes import Condition
 from hacore.core.documents.schema import resources_of
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
@@ -69,7 +74,7 @@ class Planner:
         return tuple(warning.text for warning in found)
 
 
-class Cluster(StoreConnection):
+class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillController, Repairer):
     """A connection to the store of a cluster, for one thread. Use :meth:`open` in a ``with`` statement.
 
     Every method may raise StoreError, and InvalidInputError or NotFoundError for its arguments.
@@ -99,6 +104,10 @@ class Cluster(StoreConnection):
         """Return a planner for the current documents, as in ``cluster.plan().node_down("node1")``."""
         return Planner(read(self.store), self.store)
 
+    def query_fence_devices(self, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
+        """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError."""
+        return query_devices(self.store, node, timeout_s)
+
     def doctor(self) -> list[Condition]:
         """Return what is wrong with the cluster, and with this machine as its node."""
         from hacore.admin.api.doctor import run_checks
@@ -120,57 +129,6 @@ class Cluster(StoreConnection):
         from hacore.node.history.history_store import read_history
 
         return report_history(read_history(self.store), subject, since_s, limit)
-
-    def documents(self) -> Documents:
-        """Return direct access to the documents in the store, for repairs."""
-        return Documents(self)
-
-    config = configuration.config
-    add = edits.add
-    change = edits.change
-    remove = edits.remove
-
-    export = configuration.export
-    apply = edits.apply
-    apply_edits = edits.apply_edits
-
-    start = edits.start
-    restart = edits.restart
-    stop = edits.stop
-    dismiss = edits.dismiss
-    migrate = control.migrate
-    relocate = control.relocate
-    cancel_migration = control.cancel_migration
-    drill = drill.drill
-
-    enable_maintenance = control.enable_maintenance
-    disable_maintenance = control.disable_maintenance
-    disarm = control.disarm
-    arm = control.arm
-    shutdown = control.shutdown
-    cancel_shutdown = control.cancel_shutdown
-
-    add_rule = edits.add_rule
-    remove_rule = edits.remove_rule
-    rules = configuration.rules
-
-    add_fence_device = edits.add_fence_device
-    remove_fence_devices = edits.remove_fence_devices
-    query_fence_devices = node_queries.query_fence_devices
-    check_fencing = control.check_fencing
-    fence = control.fence
-    confirm_off = control.confirm_off
-
-    accept_loss = repairs.accept_loss
-
-    add_member = members.add_member
-    remove_member = members.remove_member
-    check_member = members.check_member
-    replace_member = members.replace_member
-    members = members.members
-
-    change_settings = edits.change_settings
-    settings = configuration.settings
 
     def close(self) -> None:
         """Close the connection."""

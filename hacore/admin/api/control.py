@@ -14,7 +14,7 @@ from hacore.admin.api.arguments import get_managed, require_member
 from hacore.admin.api.goals import Goal, Progress, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition
+from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.core.documents.validation import leave_out_invalid
@@ -60,6 +60,119 @@ class Operation:
         if not progress.done:
             raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {TIMEOUT_ADVICE}")
         self._cluster.on_progress("done")
+
+
+class Controller(StoreConnection):
+    """The methods of ``Cluster`` that queue a command for the master."""
+
+    def migrate(self, sid: str, node: str) -> Operation:
+        """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
+        return _move(self, "migrate", sid, node)
+
+    def relocate(self, sid: str, node: str) -> Operation:
+        """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
+
+        Raises RefusedError if the service is ignored or already there, or could not start on the node.
+        """
+        return _move(self, "relocate", sid, node)
+
+    def cancel_migration(self, sid: str) -> Operation:
+        """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
+        source = get_managed(read(self.store), sid).node
+        return queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
+
+    def enable_maintenance(self, node: str) -> Operation:
+        """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+
+        from hacore.admin.api.status_reader import find_quorum_warnings
+
+        seen = read(self.store)
+        warnings = find_quorum_warnings(self.store, seen, node)
+
+        def make_command(snapshot: Snapshot) -> str:
+            require_member(snapshot, node)
+            current = status_of(snapshot).disarm
+            if current is not None and not _is_queued(snapshot, "arm-ha"):
+                raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+            return f"enable-node-maintenance {node}"
+
+        operation = queue_command(self, make_command, partial(goals.drain_node, node))
+        expected = plan_command(seen, f"enable-node-maintenance {node}")
+        return replace(operation, warnings=(*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
+
+    def disable_maintenance(self, node: str) -> Operation:
+        """Return a node to service; done when it is online. The services that were moved away then move back."""
+
+        def make_command(snapshot: Snapshot) -> str:
+            require_member(snapshot, node)
+            return f"disable-node-maintenance {node}"
+
+        return queue_command(self, make_command, partial(goals.return_node, node))
+
+    def disarm(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+        """Release all watchdogs; done when work on the network can reset no node.
+
+        No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by
+        hand. Raises RefusedError if the cluster is disarmed in the other mode.
+        """
+        seen = read(self.store)
+        current = status_of(seen).disarm
+        if current is None or _is_queued(seen, "arm-ha"):
+            return queue_command(self, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
+        if current.mode != mode:
+            raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
+        return Operation(self, goals.release_watchdogs)
+
+    def arm(self) -> Operation:
+        """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
+        seen = read(self.store)
+        if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
+            return Operation(self, goals.arm_cluster)
+        return queue_command(self, lambda _: "arm-ha", goals.arm_cluster)
+
+    def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
+        """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
+
+        The services start again when hacore starts on any node, or after ``cancel_shutdown``.
+
+        While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
+        StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
+        """
+        return _queue_with_retries(self, "shutdown-cluster", timeout_s, goals.stop_all_services)
+
+    def cancel_shutdown(self, *, timeout_s: float = 0.0) -> Operation:
+        """End a ``shutdown``, if there is one; done when the master has requested the starts.
+
+        Retries as ``shutdown``.
+        """
+        return _queue_with_retries(self, "resume-cluster", timeout_s)
+
+    def check_fencing(self, node: str) -> list[str]:
+        """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
+        seen = read(self.store)
+        _require_fenceable(seen, node)
+        return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
+
+    def fence(self, node: str) -> Operation:
+        """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
+
+        def make_command(snapshot: Snapshot) -> str:
+            _require_fenceable(snapshot, node)
+            return f"fence {node}"
+
+        return queue_command(self, make_command, partial(goals.fence_node, node))
+
+    def confirm_off(self, node: str) -> Operation:
+        """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
+
+        If the node is still running, its services will run twice and may corrupt data.
+        """
+
+        def make_command(snapshot: Snapshot) -> str:
+            _require_fenceable(snapshot, node)
+            return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
+
+        return queue_command(self, make_command, partial(goals.release_services, node))
 
 
 def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], *awaited: Goal) -> Operation:
@@ -138,28 +251,6 @@ def plan_command(snapshot: Snapshot, text: str) -> Plan:
     return plan(snapshot, append, describe=describe_service)
 
 
-# ----------------------------------------------------------------------------------------------------------- moves
-
-
-def migrate(cluster: StoreConnection, sid: str, node: str) -> Operation:
-    """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
-    return _move(cluster, "migrate", sid, node)
-
-
-def relocate(cluster: StoreConnection, sid: str, node: str) -> Operation:
-    """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
-
-    Raises RefusedError if the service is ignored or already there, or could not start on the node.
-    """
-    return _move(cluster, "relocate", sid, node)
-
-
-def cancel_migration(cluster: StoreConnection, sid: str) -> Operation:
-    """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
-    source = get_managed(read(cluster.store), sid).node
-    return queue_command(cluster, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
-
-
 def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
     attempts: list[Snapshot] = []
 
@@ -181,113 +272,8 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
     return replace(operation, warnings=(*warn_of_return(expected, sid, node), *warn_of_doubtful_starts(expected)))
 
 
-# ----------------------------------------------------------------------------------------------------- maintenance
-
-
-def enable_maintenance(cluster: StoreConnection, node: str) -> Operation:
-    """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
-
-    from hacore.admin.api.status_reader import find_quorum_warnings
-
-    seen = read(cluster.store)
-    warnings = find_quorum_warnings(cluster.store, seen, node)
-
-    def make_command(snapshot: Snapshot) -> str:
-        require_member(snapshot, node)
-        current = status_of(snapshot).disarm
-        if current is not None and not _is_queued(snapshot, "arm-ha"):
-            raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
-        return f"enable-node-maintenance {node}"
-
-    operation = queue_command(cluster, make_command, partial(goals.drain_node, node))
-    expected = plan_command(seen, f"enable-node-maintenance {node}")
-    return replace(operation, warnings=(*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
-
-
-def disable_maintenance(cluster: StoreConnection, node: str) -> Operation:
-    """Return a node to service; done when it is online. The services that were moved away then move back."""
-
-    def make_command(snapshot: Snapshot) -> str:
-        require_member(snapshot, node)
-        return f"disable-node-maintenance {node}"
-
-    return queue_command(cluster, make_command, partial(goals.return_node, node))
-
-
-def disarm(cluster: StoreConnection, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
-    """Release all watchdogs; done when work on the network can reset no node.
-
-    No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by hand.
-    Raises RefusedError if the cluster is disarmed in the other mode.
-    """
-    seen = read(cluster.store)
-    current = status_of(seen).disarm
-    if current is None or _is_queued(seen, "arm-ha"):
-        return queue_command(cluster, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
-    if current.mode != mode:
-        raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
-    return Operation(cluster, goals.release_watchdogs)
-
-
-def arm(cluster: StoreConnection) -> Operation:
-    """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
-    seen = read(cluster.store)
-    if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
-        return Operation(cluster, goals.arm_cluster)
-    return queue_command(cluster, lambda _: "arm-ha", goals.arm_cluster)
-
-
-def shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
-    """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
-
-    The services start again when hacore starts on any node, or after ``cancel_shutdown``.
-
-    While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
-    StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
-    """
-    return _queue_with_retries(cluster, "shutdown-cluster", timeout_s, goals.stop_all_services)
-
-
-def cancel_shutdown(cluster: StoreConnection, *, timeout_s: float = 0.0) -> Operation:
-    """End a ``shutdown``, if there is one; done when the master has requested the starts. Retries as ``shutdown``."""
-    return _queue_with_retries(cluster, "resume-cluster", timeout_s)
-
-
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
     return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)
-
-
-# --------------------------------------------------------------------------------------------------------- fencing
-
-
-def check_fencing(cluster: StoreConnection, node: str) -> list[str]:
-    """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
-    seen = read(cluster.store)
-    _require_fenceable(seen, node)
-    return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
-
-
-def fence(cluster: StoreConnection, node: str) -> Operation:
-    """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
-
-    def make_command(snapshot: Snapshot) -> str:
-        _require_fenceable(snapshot, node)
-        return f"fence {node}"
-
-    return queue_command(cluster, make_command, partial(goals.fence_node, node))
-
-
-def confirm_off(cluster: StoreConnection, node: str) -> Operation:
-    """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
-
-    If the node is still running, its services will run twice and may corrupt data.
-    """
-
-    def make_command(snapshot: Snapshot) -> str:
-        _require_fenceable(snapshot, node)
-        return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
-
-    return queue_command(cluster, make_command, partial(goals.release_services, node))
 
 
 def _require_fenceable(snapshot: Snapshot, node: str) -> None:

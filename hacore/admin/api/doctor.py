@@ -6,15 +6,16 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from hacore.admin.api import configuration, machine_checks, store_checks
+from hacore.admin.api import change_checks, machine_checks, store_checks
 from hacore.admin.api.node_queries import (
     ask_peers,
-    query_fence_devices,
+    query_devices,
 )
 from hacore.admin.api.status_reader import StatusReader, diagnose_outage
-from hacore.admin.api.store_access import StoreConnection, connect_store
+from hacore.admin.api.store_access import connect_store
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition, WarningCode, find_conditions
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
@@ -153,7 +154,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     for sid, resource in resources_of(snapshot).items():
         try:
             service = open_service(sid, resource.config, state_path(directory, node), node, resource.holds)
-            search, risk = service.check_starters(), configuration.check_recovery(service)
+            search, risk = service.check_starters(), change_checks.check_recovery(service)
         except ServiceError as problem:
             yield Condition(
                 WarningCode.SERVICE_UNCHECKED, sid, str(problem), f"fix that on this node, or run `hacore set {sid}`"
@@ -169,8 +170,8 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
                 search.explain(sid, members_of(snapshot)),
                 "do that on every node",
             )
-    for conflict in configuration.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
-        yield Condition(WarningCode.SERVICE_DISK_CONFLICT, "", conflict, configuration.DISK_ADVICE)
+    for conflict in change_checks.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
+        yield Condition(WarningCode.SERVICE_DISK_CONFLICT, "", conflict, change_checks.DISK_ADVICE)
     for starter in check_starters().found:
         fix = "do that if it belongs to a service of hacore, which could run twice"
         yield Condition(WarningCode.AUTOSTART_FOUND, "", starter, fix)
@@ -180,7 +181,7 @@ def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:
     """Check all fence devices: each node can become master, and must then reach them."""
     for node in sorted(settings.fencing):
         with connect_store(directory) as store:
-            seen = query_fence_devices(StoreConnection(directory, store), node, FENCE_STATUS_TIMEOUT_S)
+            seen = query_devices(store, node, FENCE_STATUS_TIMEOUT_S)
         for device in seen:
             if device.problem:
                 fix = f"run `hacore fencing test {node}`"

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
-from hacore.admin.api.configuration import Configuration, restore_configuration, write_configuration
+from hacore.admin.api.configuration import Configuration
+from hacore.admin.api.control import Controller
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
+from hacore.admin.api.write_path import restore_configuration, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_usable
 from hacore.core.documents.rules import close_transitively
@@ -65,29 +67,32 @@ class DrillReport(Struct):
     """Whether each standby has run the services, and they have returned."""
 
 
-def drill(cluster: StoreConnection, sid: str | None = None, *, timeout_s: float = MOVE_TIMEOUT_S) -> list[DrillReport]:
-    """Stop a service, run it on each standby in turn, and return it. Without ``sid``, drill all started services.
+class DrillController(Controller):
+    """The method of ``Cluster`` that rehearses failovers."""
 
-    Each move may take ``timeout_s``. After a failure or a KeyboardInterrupt, the service returns at once. If it cannot
-    return, no further service is drilled. Problems are in the result. Raises NotFoundError and StoreError.
-    """
-    snapshot = read(cluster.store)
-    if sid is None:
-        due = sorted(name for name, resource in resources_of(snapshot).items() if resource.state == "started")
-    else:
-        get_managed(snapshot, sid)
-        due = [sid]
-    reports = []
-    while due:
-        report = _drill_service(cluster, due[0], timeout_s)
-        reports.append(report)
-        if report.moves and report.moves[-1].problem:
-            break
-        due = [other for other in due if other not in report.services]
-    return reports
+    def drill(self, sid: str | None = None, *, timeout_s: float = MOVE_TIMEOUT_S) -> list[DrillReport]:
+        """Stop a service, run it on each standby in turn, and return it. Without ``sid``, drill all started services.
+
+        Each move may take ``timeout_s``. After a failure or a KeyboardInterrupt, the service returns at once. If it
+        cannot return, no further service is drilled. Problems are in the result. Raises NotFoundError and StoreError.
+        """
+        snapshot = read(self.store)
+        if sid is None:
+            due = sorted(name for name, resource in resources_of(snapshot).items() if resource.state == "started")
+        else:
+            get_managed(snapshot, sid)
+            due = [sid]
+        reports = []
+        while due:
+            report = _drill_service(self, due[0], timeout_s)
+            reports.append(report)
+            if report.moves and report.moves[-1].problem:
+                break
+            due = [other for other in due if other not in report.services]
+        return reports
 
 
-def _drill_service(cluster: StoreConnection, sid: str, timeout_s: float) -> DrillReport:
+def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillReport:
     view = _read_view(cluster)
     get_managed(view.snapshot, sid)
     companions = sorted((view.resources.keys() - {sid}).intersection(view.rules.companions(sid)))
@@ -114,9 +119,6 @@ def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
         return False
     is_running = is_reported_running(view.snapshot, view.manager, sid, lrm)
     return is_running and is_usable(view.resources[sid], lrm.health.get(record.request_id, {}))
-
-
-# ------------------------------------------------------------------------------------------------ before the moves
 
 
 def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
@@ -157,13 +159,10 @@ def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[
             yield f"{sid} could not return to {home}: {rejection.reason}"
 
 
-# ---------------------------------------------------------------------------------------------------------- moving
-
-
 class _Tour:
     """Moves services that stay together through other nodes, and back to ``home``."""
 
-    def __init__(self, cluster: StoreConnection, sids: list[str], home: str, timeout_s: float) -> None:
+    def __init__(self, cluster: Controller, sids: list[str], home: str, timeout_s: float) -> None:
         def report(text: str) -> None:
             with suppress(OSError):  # a lost terminal must not prevent the return
                 cluster.on_progress(text)
@@ -238,7 +237,7 @@ class _Tour:
         before, began_s = _read_view(self._cluster), now_s()
         records = before.manager.services
         if away := [sid for sid in self._sids if sid in records and records[sid].node != node]:
-            command = control.relocate(self._cluster, away[0], node).command
+            command = self._cluster.relocate(away[0], node).command
             assert command is not None
             progress = control.follow(self._cluster, partial(goals.process_command, command.id), timeout_s)
             if progress.done is False:

@@ -12,7 +12,7 @@ from os.path import normpath
 from typing import Any
 
 from hacore.admin.api.arguments import convert_argument
-from hacore.admin.api.configuration import TYPE_SETTINGS, ServiceOptions
+from hacore.admin.api.service_options import TYPE_SETTINGS, ServiceOptions
 from hacore.admin.api.store_access import describe_service
 from hacore.core.errors import ArgumentError, InvalidInputError
 from hacore.core.operations.driver import ServiceError

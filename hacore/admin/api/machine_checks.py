@@ -14,7 +14,7 @@ from pathlib import Path
 from hacore import __version__
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
-from hacore.admin.explain.conditions import Condition, WarningCode
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
 from hacore.core.protocol.durations import Timing
 from hacore.linux.control_group import find_cgroup

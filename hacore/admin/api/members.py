@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hacore.admin.api.arguments import require_member
-from hacore.admin.api.configuration import Configuration, check_node_names, refuse_pair, write_configuration
+from hacore.admin.api.change_checks import check_node_names, refuse_pair
+from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.store_access import StoreConnection, read
-from hacore.admin.explain.conditions import Condition, refuse_failures
+from hacore.admin.api.write_path import write_configuration
+from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.schema import Settings, members_of
 from hacore.core.errors import RefusedError
@@ -54,39 +56,57 @@ def create_cluster(directory: Path, nodes: Sequence[str], timing: Mapping[str, f
     return Membership(list(nodes), warnings)
 
 
-def members(cluster: StoreConnection) -> list[str]:
-    """Return the names of the nodes."""
-    return members_of(read(cluster.store))
+class MemberEditor(StoreConnection):
+    """The methods of ``Cluster`` for its nodes."""
 
+    def members(self) -> list[str]:
+        """Return the names of the nodes."""
+        return members_of(read(self.store))
 
-def add_member(cluster: StoreConnection, node: str) -> Membership:
-    """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
+    def add_member(self, node: str) -> Membership:
+        """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
 
-    def append(_: Snapshot, old: Configuration) -> Configuration:
-        if node in old.nodes:
-            raise RefusedError(f"{node} is already a node of this cluster")
-        return old._replace(nodes=[*old.nodes, node])
+        def append(_: Snapshot, old: Configuration) -> Configuration:
+            if node in old.nodes:
+                raise RefusedError(f"{node} is already a node of this cluster")
+            return old._replace(nodes=[*old.nodes, node])
 
-    revision = write_configuration(cluster, append)
-    return Membership(revision.new.nodes, revision.warnings)
+        revision = write_configuration(self, append)
+        return Membership(revision.new.nodes, revision.warnings)
 
+    def remove_member(self, node: str) -> Membership:
+        """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
 
-def remove_member(cluster: StoreConnection, node: str) -> Membership:
-    """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
+        Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
+        """
+        refuse_pair(read(self.store))
+        if node not in (nodes := self.members()) and _remove_etcd_member(self.directory, node):
+            return Membership(nodes)
 
-    Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
-    """
-    refuse_pair(read(cluster.store))
-    if node not in (nodes := members(cluster)) and _remove_etcd_member(cluster.directory, node):
+        def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
+            require_member(snapshot, node)
+            return old._replace(nodes=[member for member in old.nodes if member != node])
+
+        nodes = write_configuration(self, drop, depends_on=(agent_lock_key(node),)).new.nodes
+        _remove_etcd_member(self.directory, node)
         return Membership(nodes)
 
-    def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
-        require_member(snapshot, node)
-        return old._replace(nodes=[member for member in old.nodes if member != node])
+    def check_member(self, node: str) -> None:
+        """Raise NotFoundError unless the node belongs to the cluster."""
+        require_member(read(self.store), node)
 
-    nodes = write_configuration(cluster, drop, depends_on=(agent_lock_key(node),)).new.nodes
-    _remove_etcd_member(cluster.directory, node)
-    return Membership(nodes)
+    def replace_member(self, node: str) -> MachineBoot:
+        """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
+
+        Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
+        running but cut off, its services will run twice and may corrupt data.
+        """
+        self.check_member(node)
+        registration = Registration(node, identify_machine(self.directory, node), is_confirmed=True)
+        while not try_to_register(self.directory, registration):
+            time.sleep(POLL_INTERVAL_S)
+        record_command(self.store, f"member replace {node}", node)
+        return registration.machine
 
 
 def _remove_etcd_member(directory: Path, name: str) -> bool:
@@ -105,22 +125,3 @@ def _remove_etcd_member(directory: Path, name: str) -> bool:
             admin.remove(member.id)
             return True
     return False
-
-
-def check_member(cluster: StoreConnection, node: str) -> None:
-    """Raise NotFoundError unless the node belongs to the cluster."""
-    require_member(read(cluster.store), node)
-
-
-def replace_member(cluster: StoreConnection, node: str) -> MachineBoot:
-    """Make this machine the node, and confirm that the machine that was the node is powered off. Needs root.
-
-    Waits to see whether the old machine writes heartbeats, and raises RefusedError if it does. If that machine is
-    running but cut off, its services will run twice and may corrupt data.
-    """
-    check_member(cluster, node)
-    registration = Registration(node, identify_machine(cluster.directory, node), is_confirmed=True)
-    while not try_to_register(cluster.directory, registration):
-        time.sleep(POLL_INTERVAL_S)
-    record_command(cluster.store, f"member replace {node}", node)
-    return registration.machine

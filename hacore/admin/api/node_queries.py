@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.admin.api.store_access import StoreConnection, read
+from hacore.admin.api.store_access import read
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.protocol.locks import heartbeat_key
@@ -160,12 +160,11 @@ def get_levels(settings: Settings, node: str) -> list[list[FenceDevice]]:
     return settings.fencing[node]
 
 
-def query_fence_devices(cluster: StoreConnection, node: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[DeviceStatus]:
+def query_devices(store: Store, node: str, timeout_s: float) -> list[DeviceStatus]:
     """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError.
 
     If one reports off, this also waits for a heartbeat that refutes it.
     """
-    store = cluster.store
     settings = settings_of(read(store))
     devices = [(number, device) for number, level in enumerate(get_levels(settings, node), 1) for device in level]
     with ThreadPoolExecutor(len(devices)) as pool:

@@ -10,9 +10,10 @@ from pathlib import Path
 from msgspec import convert
 from msgspec.structs import replace
 
+from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFileError, group_levels, locate, read_cluster_file
-from hacore.admin.api.configuration import Configuration, Revision, check_consistency, check_definitions, place
-from hacore.admin.api.edits import check_file
+from hacore.admin.api.configuration import Configuration, Revision, place
+from hacore.admin.api.file_edits import check_file
 from hacore.admin.api.store_access import describe_service
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (

@@ -9,7 +9,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.admin.api.arguments import require_member
-from hacore.admin.api.configuration import READ_KEYS, ChangeChecks, Configuration, Revision
+from hacore.admin.api.change_checks import ChangeChecks
+from hacore.admin.api.configuration import READ_KEYS, Configuration, Revision
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
@@ -95,6 +96,47 @@ class Documents:
             raise StoreUnavailableError("the cluster has changed meanwhile; nothing was written, try again")
 
 
+class Repairer(StoreConnection):
+    """The methods of ``Cluster`` for repairs."""
+
+    def documents(self) -> Documents:
+        """Return direct access to the documents in the store."""
+        return Documents(self)
+
+    def accept_loss(self, name: str, node: str) -> None:
+        """Declare the outdated replica of ``name`` on ``node`` as the only current one.
+
+        The writes it has missed are lost.
+
+        Raises RefusedError if the node has no replica or a current one, or if another node may be using the data.
+        """
+
+        def change(snapshot: Snapshot) -> ReplicaRecord:
+            require_member(snapshot, node)
+            if (current := read_current(snapshot, name)) is None:
+                raise NotFoundError(f"there is no record of replicas of {name}; see `hacore status`")
+            if node in current:
+                raise RefusedError(f"the replica of {name} on {node} is current already; see `hacore status`")
+            replicas = [replica for replica in list_replicas(snapshot) if replica.name == name]
+            if current and not any(name in names for names in status_of(snapshot).replicas.values()):
+                raise RefusedError(
+                    f"no service uses {name}, so another node may be primary unnoticed; add the service first"
+                )
+            if replicas and node not in {replica.node for replica in replicas}:
+                raise RefusedError(f"{node} has no replica of {name}; see `hacore status`")
+            for other in (replica for replica in replicas if replica.node != node):
+                record = status_of(snapshot).services.get(other.service)
+                if record and record.state not in NOT_RUNNING_STATES and record.node != node:
+                    advice = f"wait until {record.node} is fenced, or run `hacore stop {other.service}`"
+                    raise RefusedError(f"{other.service} may still run on {record.node}; {advice}")
+                if other.device and other.device.is_primary:
+                    raise RefusedError(f"{other.node} is still primary for {name}; demote it first")
+            return ReplicaRecord([node])
+
+        update(self.store, record_key(name), change, (STATUS,))
+        record_command(self.store, f"replica accept-loss {name} {node}", node)
+
+
 def _add_repaired_services(seen: Snapshot, old: Configuration, new: Configuration) -> Configuration:
     """Return ``old`` with the unreadable services whose repair keeps their definition, in the state ignored.
 
@@ -143,35 +185,3 @@ def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair
         if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
             repairs.append(StoreRepair(str(part), revision, str(copy)))
     return repairs
-
-
-def accept_loss(cluster: StoreConnection, name: str, node: str) -> None:
-    """Declare the outdated replica of ``name`` on ``node`` as the only current one. The writes it has missed are lost.
-
-    Raises RefusedError if the node has no replica or a current one, or if another node may be using the data.
-    """
-
-    def change(snapshot: Snapshot) -> ReplicaRecord:
-        require_member(snapshot, node)
-        if (current := read_current(snapshot, name)) is None:
-            raise NotFoundError(f"there is no record of replicas of {name}; see `hacore status`")
-        if node in current:
-            raise RefusedError(f"the replica of {name} on {node} is current already; see `hacore status`")
-        replicas = [replica for replica in list_replicas(snapshot) if replica.name == name]
-        if current and not any(name in names for names in status_of(snapshot).replicas.values()):
-            raise RefusedError(
-                f"no service uses {name}, so another node may be primary unnoticed; add the service first"
-            )
-        if replicas and node not in {replica.node for replica in replicas}:
-            raise RefusedError(f"{node} has no replica of {name}; see `hacore status`")
-        for other in (replica for replica in replicas if replica.node != node):
-            record = status_of(snapshot).services.get(other.service)
-            if record and record.state not in NOT_RUNNING_STATES and record.node != node:
-                advice = f"wait until {record.node} is fenced, or run `hacore stop {other.service}`"
-                raise RefusedError(f"{other.service} may still run on {record.node}; {advice}")
-            if other.device and other.device.is_primary:
-                raise RefusedError(f"{other.node} is still primary for {name}; demote it first")
-        return ReplicaRecord([node])
-
-    update(cluster.store, record_key(name), change, (STATUS,))
-    record_command(cluster.store, f"replica accept-loss {name} {node}", node)

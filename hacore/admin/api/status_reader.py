@@ -28,7 +28,9 @@ from hacore.admin.explain.cluster_view import (
     ServiceStatus,
     timing_or_default,
 )
-from hacore.admin.explain.conditions import Condition, Severity, find_conditions, find_etcd_conditions
+from hacore.admin.explain.codes import Condition, Severity
+from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RelayedStore, serve_client

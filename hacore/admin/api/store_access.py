@@ -23,7 +23,7 @@ A = TypeVar("A")
 
 @dataclass(eq=False)
 class StoreConnection:
-    """The part of ``Cluster`` that its methods use. It is separate, because ``Cluster`` imports their modules."""
+    """An open store, and the cluster's directory. Each subclass adds the methods of ``Cluster`` for one subject."""
 
     directory: Path
     store: Store

@@ -11,11 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import connect_store
-from hacore.admin.explain.conditions import (
-    CLOCK_OR_RENEWAL_ADVICE,
-    Condition,
-    WarningCode,
-)
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE
 from hacore.admin.machine.etcd_health import (
     find_version_risk,
     read_expiry_s,

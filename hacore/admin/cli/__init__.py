@@ -26,6 +26,7 @@ class LazyCommand(NamedTuple):
     """Its line in `hacore --help`, which neighbours may share. It is also the default of its ``short_help``."""
 
 
+_MOVE = "Move a service: live if possible; by stop and start."
 _RUN = "Start or stop a service."
 _ARM = "Release all watchdogs for work on the network; undo that."
 _BACKUP = "Save the cluster in a file; rebuild it from that file."
@@ -34,8 +35,8 @@ SECTIONS = {
     "Services": {
         "add": LazyCommand("service_commands:add", "Put a service under management."),
         "set": LazyCommand("service_commands:change", "Change a service's configuration or requested state."),
-        "migrate": LazyCommand("control_commands:migrate", "Move a service to another node, live if possible."),
-        "relocate": LazyCommand("control_commands:relocate", "Stop a service and start it on another node."),
+        "migrate": LazyCommand("control_commands:migrate", _MOVE),
+        "relocate": LazyCommand("control_commands:relocate", _MOVE),
         "start": LazyCommand("service_commands:start", _RUN),
         "stop": LazyCommand("service_commands:stop", _RUN),
         "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),

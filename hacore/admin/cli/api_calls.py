@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -14,6 +14,8 @@ from hacore.admin.cli.output import print_warnings
 if TYPE_CHECKING:
     from hacore.admin.api.cluster import Cluster
 
+Connection = TypeVar("Connection", bound=StoreConnection)
+
 wait_option = click.option(
     "--wait",
     "wait_s",
@@ -23,19 +25,18 @@ wait_option = click.option(
 )
 
 
-def open_connection() -> StoreConnection:
+def open_connection(kind: type[Connection]) -> Connection:
     """Open the store of -C until the current command ends. Progress is printed on stderr."""
     ctx = click.get_current_context()
     ctx.meta["command"] = ctx  # for usage errors that the API finds
-    return StoreConnection(ctx.obj, ctx.with_resource(connect_store(ctx.obj)), partial(click.echo, err=True))
+    return kind(ctx.obj, ctx.with_resource(connect_store(ctx.obj)), partial(click.echo, err=True))
 
 
 def open_cluster() -> Cluster:
     """Do the same as :func:`open_connection`, with the whole API."""
     from hacore.admin.api.cluster import Cluster
 
-    connection = open_connection()
-    return Cluster(connection.directory, connection.store, connection.on_progress)
+    return open_connection(Cluster)
 
 
 def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:

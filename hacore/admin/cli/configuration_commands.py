@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from hacore.admin.api.cluster_file import make_schema
-from hacore.admin.api.edits import Applied
+from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option

@@ -1,6 +1,6 @@
 """The frequent commands for the master: moves, maintenance, ``disarm`` and ``arm``.
 
-Most of their time is spent on imports. So they call :mod:`hacore.admin.api.control` instead of ``Cluster``, which
+Most of their time is spent on imports. So they use ``Controller`` instead of ``Cluster``, which
 imports the whole API.
 """
 
@@ -10,12 +10,12 @@ from typing import Literal
 
 import click
 
-from hacore.admin.api import control
+from hacore.admin.api.control import Controller
 from hacore.admin.cli.api_calls import open_connection, report, wait_option
 from hacore.admin.cli.completion import complete_node, node_argument, service_argument
 
 
-@click.command()
+@click.command(short_help="Move a service to another node, live if possible.")
 @service_argument
 @click.argument("node", required=False, shell_complete=complete_node)
 @click.option("--cancel", is_flag=True, help="Abort the service's live move, so that it stays on its node.")
@@ -33,11 +33,11 @@ def migrate(sid: str, node: str | None, cancel: bool, wait_s: float | None) -> N
     """
     if cancel == (node is not None):
         raise click.UsageError("give either NODE or --cancel")
-    cluster = open_connection()
-    report(control.cancel_migration(cluster, sid) if node is None else control.migrate(cluster, sid, node), wait_s)
+    cluster = open_connection(Controller)
+    report(cluster.cancel_migration(sid) if node is None else cluster.migrate(sid, node), wait_s)
 
 
-@click.command()
+@click.command(short_help="Stop a service and start it on another node.")
 @service_argument
 @node_argument
 @wait_option
@@ -51,7 +51,7 @@ def relocate(sid: str, node: str, wait_s: float | None) -> None:
     Example:
       hacore relocate proc:web node2
     """
-    report(control.relocate(open_connection(), sid, node), wait_s)
+    report(open_connection(Controller).relocate(sid, node), wait_s)
 
 
 @click.group("node-maintenance")
@@ -75,7 +75,7 @@ def enable(node: str, wait_s: float | None) -> None:
     Example:
       hacore node-maintenance enable node2 --wait 120
     """
-    report(control.enable_maintenance(open_connection(), node), wait_s)
+    report(open_connection(Controller).enable_maintenance(node), wait_s)
 
 
 @node_maintenance.command()
@@ -88,7 +88,7 @@ def disable(node: str, wait_s: float | None) -> None:
     Example:
       hacore node-maintenance disable node2
     """
-    report(control.disable_maintenance(open_connection(), node), wait_s)
+    report(open_connection(Controller).disable_maintenance(node), wait_s)
 
 
 @click.command(short_help="Release all watchdogs, for work on the network.")
@@ -111,7 +111,7 @@ def disarm(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     Example:
       hacore disarm --wait 60 && echo "You can work on the network now."
     """
-    report(control.disarm(open_connection(), mode), wait_s)
+    report(open_connection(Controller).disarm(mode), wait_s)
 
 
 @click.command(short_help="Arm the cluster again after a disarm.")
@@ -123,4 +123,4 @@ def arm(wait_s: float | None) -> None:
     Example:
       hacore arm --wait 30
     """
-    report(control.arm(open_connection()), wait_s)
+    report(open_connection(Controller).arm(), wait_s)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 if TYPE_CHECKING:
-    from hacore.admin.explain.conditions import Condition
+    from hacore.admin.explain.codes import Condition
 
 ERASE_LINE = "\r\033[K"
 

@@ -16,8 +16,8 @@ import click
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
-from hacore.admin.api.edits import Applied
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
+from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument, service_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, yes_option

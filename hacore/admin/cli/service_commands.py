@@ -13,7 +13,7 @@ import click
 import msgspec
 from msgspec import to_builtins
 
-from hacore.admin.api.edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
+from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option

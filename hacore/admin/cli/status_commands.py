@@ -17,7 +17,7 @@ from hacore.admin.api.store_access import connect_store
 from hacore.admin.cli.options import json_option, needs_extra, open_listener
 from hacore.admin.cli.output import format_columns, print_answer, print_json
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
-from hacore.admin.explain.conditions import Condition, Severity, format_age
+from hacore.admin.explain.codes import Condition, Severity, format_age
 from hacore.core.documents.schema import RESOURCES, UNREADABLE, Refusal
 from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.linux.clock import time_of_day_s

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
-from hacore.admin.explain.conditions import Condition, Subject, WarningCode, find_conditions, find_obstacles
+from hacore.admin.explain.codes import Condition, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions, find_obstacles
 from hacore.admin.explain.why import Answer, Evidence, build_answer, describe_course, require_service
 from hacore.admin.explain.wording import join_names
 from hacore.core.documents.schema import RESOURCES

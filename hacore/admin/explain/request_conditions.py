@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from urllib.parse import urlsplit
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition, Subject, WarningCode, find_conditions
+from hacore.admin.explain.codes import Condition, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.schema import PAIR_KEY, settings_of, status_of
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.dry_run import Plan

@@ -18,7 +18,8 @@ from itertools import product
 from typing import Any, TypeVar
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import OFFLINE_STATES, Condition, Subject, WarningCode, find_conditions
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.wording import describe_entry

@@ -8,7 +8,7 @@ import pytest
 
 from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
 from hacore.linux.clock import time_of_day_s

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.admin.explain.conditions import WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.daemons.assignments import StatusChanges
 from hacore.core.documents.rules import ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import STATIC_STATS, Resource

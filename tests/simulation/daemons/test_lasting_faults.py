@@ -7,7 +7,8 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.admin.explain.conditions import WarningCode, find_conditions
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.daemons.base import Evaluators
 from hacore.core.daemons.crm import Crm

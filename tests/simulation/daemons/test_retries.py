@@ -10,7 +10,7 @@ import pytest
 
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import RULES, Resource, dump
 from hacore.core.protocol.requests import Migrate, Request, Start, Stop

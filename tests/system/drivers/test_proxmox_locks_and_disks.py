@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hacore.admin.api.configuration import check_new_service
+from hacore.admin.api.change_checks import check_new_service
 from hacore.core.documents.schema import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import Busy

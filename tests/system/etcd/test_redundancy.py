@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from hacore.admin.api.doctor import check_store
 from hacore.admin.cli import main
-from hacore.admin.explain.conditions import WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME, open_store
 from hacore.node.runtime.lease_messages import listener_key

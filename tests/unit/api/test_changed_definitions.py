@@ -35,7 +35,7 @@ def reports(populated_cluster: FakeCluster) -> Iterator[dict[str, str]]:
     for _ in range(5):
         run_round(cluster, {})
     with cluster.replace_sleep(lambda: run_round(cluster, answers)), pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hacore.admin.api.edits.ADMISSION_TIMEOUT_S", 0.5)
+        patch.setattr("hacore.admin.api.service_edits.ADMISSION_TIMEOUT_S", 0.5)
         yield answers
 
 

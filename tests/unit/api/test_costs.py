@@ -51,7 +51,7 @@ def test_node_does_not_compare_all_pairs_of_new_services(cluster: FakeCluster) -
     (cluster.directory / "hacore.toml").write_text('node = "node1"')
     with (
         Cluster.open(cluster.directory) as api,
-        patch("hacore.admin.api.configuration.open_service", wraps=open_service) as opened,
+        patch("hacore.admin.api.change_checks.open_service", wraps=open_service) as opened,
     ):
         api.apply(write_file(cluster, 20))
     assert opened.call_count == 2 * 20

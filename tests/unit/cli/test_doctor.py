@@ -12,7 +12,7 @@ import pytest
 
 from hacore.admin.api import doctor, machine_checks, status_reader, store_checks
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.explain.conditions import Subject, WarningCode
+from hacore.admin.explain.codes import Subject, WarningCode
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS

@@ -12,7 +12,7 @@ import pytest
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.explain.conditions import format_age
+from hacore.admin.explain.codes import format_age
 from hacore.core.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key

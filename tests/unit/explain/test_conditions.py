@@ -15,7 +15,8 @@ from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import check_goal, reach_state
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Severity, Subject, WarningCode, find_conditions
+from hacore.admin.explain.codes import Severity, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples

@@ -10,7 +10,9 @@ import pytest
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.explain.conditions import WarningCode, find_conditions, find_etcd_conditions
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS

@@ -18,7 +18,7 @@ from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.conditions import Condition, WarningCode, refuse_failures
+from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.admin.machine.template import format_config, write_config

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from hacore.admin.api.change_checks import check_node_names
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.cluster_file import read_cluster_file
-from hacore.admin.api.configuration import check_node_names
 from hacore.admin.api.members import create_cluster
 from hacore.admin.api.setup import (
     CommonSettings,

@@ -19,7 +19,7 @@ from hacore.admin.api.setup import (
 )
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import connect_store, read
-from hacore.admin.explain.conditions import refuse_failures
+from hacore.admin.explain.codes import refuse_failures
 from hacore.admin.machine.credentials import (
     extract_root_password,
     has_same_passwords,

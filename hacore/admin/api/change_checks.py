@@ -1,0 +1,406 @@
+"""The checks that each change of the configuration must pass; see :mod:`hacore.admin.api.write_path`."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import cache, cached_property, partial
+from itertools import chain, combinations
+from pathlib import Path
+from typing import TypeAlias
+
+from hacore.admin.api.arguments import (
+    refuse_group_member,
+    require_member,
+)
+from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
+from hacore.admin.api.holds import check_holds
+from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
+from hacore.admin.api.service_options import changed_start_settings
+from hacore.admin.api.store_access import describe_service
+from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
+from hacore.admin.machine.fence_devices import identify_target
+from hacore.core.documents.checks import validate_checks, validate_member_lists
+from hacore.core.documents.node_reports import describe_doubtful_start
+from hacore.core.documents.redaction import refuse_masks
+from hacore.core.documents.rules import (
+    Rule,
+    compile_rules,
+    drop_services,
+    find_newly_ignored,
+    list_named_nodes,
+    list_named_services,
+)
+from hacore.core.documents.schema import (
+    MEMBER_LISTS,
+    PAIR_KEY,
+    FenceDevice,
+    Resource,
+    Settings,
+    check_node,
+    dump,
+    members_of,
+)
+from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.manager.dry_run import (
+    check_change,
+)
+from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.service import Service
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import now_s
+from hacore.node.config.directory import timing_of
+from hacore.node.config.machine import load_config, state_path
+from hacore.node.fence_agents import AgentMetadata
+from hacore.services.local_host import open_service
+
+DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if their software coordinates the writes"
+Locator: TypeAlias = Callable[..., AbstractContextManager[object]]
+"""Returns a context that adds a place in a cluster file to errors, as ``cluster_file.locate`` does."""
+
+
+def without_place(*_: str) -> AbstractContextManager[object]:
+    return nullcontext()
+
+
+def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
+    """Raise InvalidInputError unless the type of the service accepts what is new or changed."""
+    from hacore.services import validate
+
+    def has_changed(*fields: str) -> bool:
+        return old is None or any(getattr(new, name) != getattr(old, name) for name in fields)
+
+    if has_changed("config"):
+        try:
+            validate(sid, new.config)
+        except ServiceError as problem:
+            raise InvalidInputError(str(problem)) from None
+    if has_changed("health", "member_health"):
+        validate_checks(sid, new)
+    if has_changed("config", *MEMBER_LISTS):
+        validate_member_lists(sid, new)
+
+
+def _check_documents(revision: Revision, locate: Locator) -> None:
+    """Make the checks that need no machine."""
+    for sid, resource in revision.new.services.items():
+        _validate_service(sid, revision.old.services.get(sid), resource)
+    _check_nodes(revision)
+    _check_rule_ids(revision, locate)
+    check_consistency(revision, locate)
+    check_rules_are_followed(revision, locate)
+
+
+def _check_nodes(revision: Revision) -> None:
+    """Raise an error if the changed list of nodes has a wrong name, or belongs to a pair."""
+    if revision.new.nodes != revision.old.nodes:
+        check_node_names(revision.new.nodes)
+        if revision.old.nodes:  # otherwise a lost list is restored
+            refuse_pair(revision.snapshot)
+
+
+def check_node_names(nodes: Sequence[str]) -> None:
+    """Raise InvalidInputError for an invalid or repeated name."""
+    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
+
+
+def refuse_pair(snapshot: Snapshot) -> None:
+    """Raise RefusedError if the cluster is a pair, whose nodes cannot change."""
+    if snapshot[PAIR_KEY].value:
+        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
+
+
+def _check_rule_ids(revision: Revision, locate: Locator) -> None:
+    """Raise InvalidInputError if the id of an added rule could not be read in a message."""
+    for id_ in sorted(revision.new.rules.keys() - revision.old.rules.keys()):
+        if not id_.strip() or any(unicodedata.category(character) == "Cc" for character in id_):
+            with locate("rules", id_):
+                raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
+
+
+def check_consistency(revision: Revision, locate: Locator) -> None:
+    """Raise an error if the change names an unknown node, or if the master would hold it back."""
+    snapshot, old, new = revision.snapshot, revision.old, revision.new
+    for sid in sorted(new.services.keys() - old.services.keys()):
+        with locate("services", sid, "node"):
+            require_member(snapshot, new.services[sid].node)
+    for node, _ in _list_new_devices(revision):
+        with locate("fence_devices", node):
+            require_member(snapshot, node)
+    for id_, rule in _find_new_rules(revision).items():
+        with locate("rules", id_):
+            refuse_masks(dump(rule).get("check"), "check")
+            for node in list_named_nodes(rule):
+                require_member(snapshot, node)
+            for sid in list_named_services(rule):
+                refuse_group_member(new.services, sid)
+    if new.services != old.services or new.nodes != old.nodes:
+        check_change(snapshot, revision.result, describe_service)
+
+
+def check_rules_are_followed(revision: Revision, locate: Locator = without_place) -> None:
+    """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
+    if revision.new.rules == revision.old.rules:
+        return
+    new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
+    before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.new.rules, nodes)
+    ignored = after.infeasible
+    reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
+    if not reasons:
+        return
+    # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
+    victim = min(reasons, key=lambda id_: id_ in new_rules)
+    reason = reasons[victim][0]
+    if not new_rules:
+        raise RefusedError(
+            f"the removal would switch off rule {victim}, because {reason}; nothing was changed; change or remove one "
+            f"of these rules first"
+        )
+    if victim in new_rules:
+        culprit, problem = victim, "would not be followed"
+    else:
+        culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
+        problem = f"would switch off rule {victim}"
+    with locate("rules", culprit):
+        raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore rules`")
+
+
+def _find_new_rules(revision: Revision) -> dict[str, Rule]:
+    """Return the rules that are added or changed, other than by the removal of a service."""
+    old, new = revision.old, revision.new
+    remaining = drop_services(old.rules, old.services.keys() - new.services.keys())
+    return {id_: rule for id_, rule in new.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
+
+
+def _list_new_devices(revision: Revision) -> list[tuple[str, FenceDevice]]:
+    before, after = _list_devices(revision.old.settings), _list_devices(revision.new.settings)
+    return [entry for entry in after if after.count(entry) > before.count(entry)]
+
+
+def _list_devices(settings: Settings) -> list[tuple[str, FenceDevice]]:
+    """Return all fence devices, each with its node."""
+    return [(node, device) for node, levels in settings.fencing.items() for device in chain.from_iterable(levels)]
+
+
+class ChangeChecks:
+    """All checks of a change: first by the documents, then with this machine's drivers, fence agents and corosync.
+
+    Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
+    """
+
+    def __init__(self, directory: Path, locate: Locator = without_place) -> None:
+        self._directory, self._locate = directory, locate
+        self._find_home = cache(partial(state_path, directory))
+        self._warnings: dict[str, tuple[Condition, ...]] = {}
+        self._metadata: dict[str, AgentMetadata] = {}
+        self._couplings: _Couplings | None = None
+
+    @cached_property
+    def _node(self) -> str:
+        """The name of this machine's node; "" if it is none."""
+        return load_config(self._directory).node
+
+    def run(self, revision: Revision) -> tuple[Condition, ...]:
+        """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
+        _check_documents(revision, self._locate)
+        return tuple(self._check_on_machine(revision))
+
+    def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
+        old, new = revision.old, revision.new
+        check_disks(old.services, new.services)
+        newly_managed = set(list_newly_managed(revision))
+        self._couplings = None  # after a conflict, there may be other services
+        for sid, resource in new.services.items():
+            before, definition = old.services.get(sid), (resource.config, resource.holds)
+            if sid in newly_managed or before is None or (before.config, before.holds) != definition:
+                key = repr((sid, definition))
+                if key not in self._warnings:
+                    self._warnings[key] = tuple(self._check_service(revision, sid, is_new=sid in newly_managed))
+                yield from self._warnings[key]
+        for node, device in _list_new_devices(revision):
+            with self._locate("fence_devices", node):
+                self._check_device(node, device, new.settings)
+        # corosync's timeouts grow with each node.
+        if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
+            with self._locate("settings", "timing"):
+                yield from _check_timing(self._directory, new.settings)
+
+    def _check_service(self, revision: Revision, sid: str, *, is_new: bool) -> Iterator[Condition]:
+        old, services = revision.old.services.get(sid), revision.new.services
+        with self._locate("services", sid, "config"):
+            check_definitions(sid, services[sid], old)
+            check_holds(sid, services[sid])
+        if is_new and self._node in {"", services[sid].node}:
+            yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
+        if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
+            home = self._find_home(self._node)
+            self._couplings = self._couplings or _Couplings(services, home, self._node)
+            self._couplings.refuse(sid)
+            yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
+
+    def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
+        from hacore.admin.machine.fence_devices import validate_device
+
+        key = repr(device)
+        if key not in self._metadata:
+            self._metadata[key] = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
+        others = _list_devices(settings)
+        others.remove((node, device))
+        _require_new_target(device, self._metadata[key], others)
+
+
+def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
+    """Whether the service is managed, and gets another unit, address or the like."""
+    has_all = describe_service(sid, old.config).includes(describe_service(sid, new.config))
+    return new.state != "ignored" and not (has_all and {*new.holds} <= {*old.holds})
+
+
+def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
+    """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
+    from hacore.admin.api.agent_meta_data import check_parameters
+    from hacore.services import list_parts
+
+    before = {}
+    if old:
+        with suppress(ServiceError):  # the change may repair it
+            before = dict(list_parts(sid, old.config))
+    try:
+        for part, settings in list_parts(sid, new.config):
+            if part not in before or changed_start_settings(before[part], settings):
+                check_parameters(part, settings)
+    except ServiceError as problem:
+        raise InvalidInputError(str(problem)) from None
+
+
+def check_new_service(
+    home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
+) -> tuple[Condition, ...]:
+    """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
+    from hacore.node.reports.collectors import find_missing
+    from hacore.services import NoSuchServiceError, StartRefusedError
+
+    risk = ""
+    try:
+        service = open_service(sid, resource.config, home, node, resource.holds)
+        if refusal := service.check_starters().explain(sid, nodes):
+            raise RefusedError(refusal)
+        risk = check_recovery(service)
+    except (NoSuchServiceError, StartRefusedError) as problem:
+        raise RefusedError(str(problem)) from None
+    except ServiceError:
+        pass  # the service may not be installed here, and each start checks again
+    lack = find_missing(home, node, {sid: resource.config}).get(sid)
+    doubt = describe_doubtful_start(node, lack) if lack else ""
+    texts = {WarningCode.LOCAL_DATA: risk, WarningCode.START_MAY_FAIL: doubt}
+    return tuple(Condition(code, sid, text) for code, text in texts.items() if text)
+
+
+def check_recovery(service: Service) -> str:
+    """Return what prevents a recovery of the parts without a loss of data; else "". Raises ServiceError."""
+    from hacore.core.operations.driver import Inspectable
+
+    return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in service.select(Inspectable))))
+
+
+class _Couplings:
+    """Finds the managed services that this node's configuration ties to each other, without comparing all pairs."""
+
+    def __init__(self, configured: Mapping[str, Resource], home: Path, node: str) -> None:
+        from hacore.services import list_exclusive_uses
+
+        self._reasons: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        """By service, and by the other service."""
+        users: defaultdict[str, set[str]] = defaultdict(set)
+        coupled = {}
+        for sid, resource in list_managed(configured).items():
+            with suppress(ServiceError):
+                uses = list_exclusive_uses(sid, resource.config)
+                for use in uses:
+                    users[use].add(sid)
+                coupled[sid] = open_service(sid, resource.config, home, node).list_coupled_uses().difference(uses)
+        for sid, ties in coupled.items():
+            for use in sorted(ties, reverse=True):
+                for other in users[use]:
+                    reason = f"{other} manages {use}, which this node's configuration ties to {sid}"
+                    self._reasons[sid][other] = self._reasons[other][sid] = reason
+
+    def refuse(self, sid: str) -> None:
+        """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
+        if reasons := self._reasons[sid]:
+            other = min(reasons)
+            advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
+            raise RefusedError(f"{sid} could run twice, because {reasons[other]}; {advice}")
+
+
+def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Condition]:
+    """Yield a warning if the service was left running with other settings. Only its own node has that record."""
+    from hacore.services.local_host import StartedConfigs
+
+    with suppress(ServiceError):
+        started = StartedConfigs(home).read(sid)
+        if started and (changed := changed_start_settings(started, resource.config)):
+            advice = f"for the change of {', '.join(changed)} to take effect, run `hacore restart {sid}`"
+            yield Condition(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
+
+
+def check_disks(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> None:
+    """Raise RefusedError if an added or changed service has a guest that writes to the disk of another guest."""
+    # The master cannot check this, because the disks are named in files on the nodes.
+    before = list_managed(old)
+    changed = {sid for sid, it in list_managed(new).items() if sid not in before or before[sid].config != it.config}
+    if conflict := next(find_disk_conflicts(new, changed), ""):
+        raise RefusedError(f"{conflict}; {DISK_ADVICE}")
+
+
+def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]) -> Iterator[str]:
+    """Yield the conflicts in which one of ``sids`` takes part, by the files that this machine has."""
+    managed = list_managed(resources)
+    own = _read_disks({sid: it for sid, it in managed.items() if sid in sids})
+    if not any(own.values()):
+        return
+    others = _read_disks({sid: it for sid, it in managed.items() if sid not in sids})
+    for (first, disks), (second, other_disks) in combinations((own | others).items(), 2):
+        if first in own:
+            for disk in sorted(disks.keys() & other_disks.keys()):
+                if not (disks[disk] and other_disks[disk]):
+                    yield f"{first} and {second} both write to {disk}, which would destroy its data"
+
+
+def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
+    """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
+    from hacore.services import list_parts
+    from hacore.services.libvirt.guest_advice import read_disks
+
+    disks = {}
+    for sid, resource in resources.items():
+        parts = []
+        with suppress(ServiceError):
+            parts = list_parts(sid, resource.config)
+        for part in parts:
+            if part.sid.startswith("libvirt:"):
+                with suppress(ServiceError):
+                    disks[part.sid] = read_disks(*part)
+    return disks
+
+
+def _require_new_target(device: FenceDevice, metadata: AgentMetadata, others: list[tuple[str, FenceDevice]]) -> None:
+    """Raise RefusedError if the device switches what another one does already."""
+    # If that is another node's, fencing would switch off the wrong node, and recover services that still run.
+    target = identify_target(metadata, device.parameters)
+    for node, other in others:
+        if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
+            raise RefusedError(
+                f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
+                f"another node, run `hacore fencing remove {node}` first"
+            )
+
+
+def _check_timing(directory: Path, new: Settings) -> list[Condition]:
+    """Return the warnings about a new timing. Raises InvalidInputError and RefusedError."""
+    from hacore.admin.api.store_checks import check_corosync
+
+    timing_of(new)
+    return refuse_failures(check_corosync(directory, new))

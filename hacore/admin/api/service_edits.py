@@ -1,0 +1,441 @@
+"""Adds, changes, starts, stops and removes services. Each change is an edit for ``write_configuration``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Literal
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from hacore.admin.api import goals
+from hacore.admin.api.arguments import (
+    get_configured,
+    get_managed,
+)
+from hacore.admin.api.change_checks import check_rules_are_followed
+from hacore.admin.api.configuration import Configuration, Revision
+from hacore.admin.api.control import follow
+from hacore.admin.api.group_options import add_group_members
+from hacore.admin.api.service_options import ServiceOptions, apply_options, count_change, update_version
+from hacore.admin.api.store_access import StoreConnection, read
+from hacore.admin.api.write_path import (
+    RESTARTABLE_STATES,
+    Applied,
+    conclude,
+    get_admitted,
+    is_search_needed,
+    restore_configuration,
+    warn_of_services,
+    write_configuration,
+)
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.core.documents.checks import get_part_id
+from hacore.core.documents.node_reports import reports_on_new_service
+from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.rules import (
+    drop_services,
+)
+from hacore.core.documents.schema import (
+    Resource,
+    ServiceConfig,
+    check_node,
+    check_sid,
+    resources_of,
+    status_of,
+)
+from hacore.core.documents.unowned import add_dismissals, unowned_of
+from hacore.core.errors import NotFoundError, RefusedError, WaitTimeoutError
+from hacore.core.evidence.detached_parts import assign_roles
+from hacore.core.manager.dry_run import (
+    UNSTABLE_STATES,
+    check_stable,
+)
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
+
+CHECK_TIMEOUT_S = 10.0
+"""How long ``add`` waits by default for the reports of the other nodes."""
+MAX_FIRST_START_WAIT_S = 5.0
+"""How long ``add`` waits for the start of a service, after which its node can examine it."""
+REMOVE_MARGIN_S = 30.0
+"""How long ``remove`` waits in addition to the service's stop timeout: master and LRM act in rounds."""
+ADMISSION_TIMEOUT_S = 30.0
+"""How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
+OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
+START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.SHUT_DOWN})
+"""The conditions under which the requested state started would not start a service."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Addition(Applied):
+    """A new service. ``wait`` returns when the service is in its requested state."""
+
+    sid: str
+    """With ``ips`` or ``disks``, that of the group."""
+    members: tuple[str, ...]
+    node: str
+    requested_state: str
+
+
+class ServiceEditor(StoreConnection):
+    """The methods of ``Cluster`` for services. With ``dry_run``, they make the same checks, but change nothing."""
+
+    def config(self, sid: str | None = None) -> dict[str, ServiceConfig]:
+        """Return the configuration of all services, or of one, by id. Raises NotFoundError."""
+        configured = resources_of(read(self.store))
+        shown = {sid: get_configured(configured, sid)} if sid else dict(sorted(configured.items()))
+        masked = {name: mask_secrets(asdict(resource)) for name, resource in shown.items()}
+        return msgspec.convert(masked, dict[str, ServiceConfig])
+
+    def add(
+        self,
+        sid: str,
+        node: str | None = None,
+        *,
+        ips: Sequence[str] = (),
+        disks: Sequence[str] = (),
+        check_timeout_s: float = CHECK_TIMEOUT_S,
+        dry_run: bool = False,
+        **options: Any,
+    ) -> Addition:
+        """Put a service, such as ``proc:web``, under management. ``node`` is where it runs now, or is started.
+
+        By default, the node is chosen as for a recovery. Waits up to ``check_timeout_s`` for the other nodes to report
+        that the service does not run there; a dry run does not ask them. Raises RefusedError if the service exists,
+        runs on another node, or would use the same unit, address or disk as another.
+
+        ``ips`` (``ADDRESS/PREFIX``) and ``disks`` (``DEVICE:/DIRECTORY``) put the service into a group with these.
+        """
+        if ips or disks:
+            sid, options = add_group_members(check_sid(sid), options, ips, disks)
+        wanted = apply_options(Resource("" if node is None else check_node(node)), options)
+        revision = write_configuration(self, partial(insert_service, check_sid(sid), wanted), dry_run=dry_run)
+        added, warnings = revision.new.services[sid], revision.warnings
+        if dry_run:
+            warnings += warn_of_services(revision, [sid])
+        else:
+            _await_adoption(self, sid, revision, check_timeout_s)
+            warnings += _warn_of_new_service(read(self.store), sid)
+        return Addition(
+            self,
+            partial(goals.reach_state, sid, added.state),
+            warnings,
+            _revision=revision,
+            sid=sid,
+            members=tuple(added.part_ids()),
+            node=added.node,
+            requested_state=added.state,
+        )
+
+    def change(
+        self,
+        sid: str,
+        *,
+        restart: bool = False,
+        skip_search: bool = False,
+        dry_run: bool = False,
+        **options: Any,
+    ) -> Applied:
+        """Change the configuration of a service, as ``hacore set`` does. Options that are not given keep their values.
+
+        With ``restart``, the service is restarted if a changed setting needs that. Raises RefusedError if another
+        service uses the new unit, address or disk, or, unless the other nodes report that it is absent there. With
+        ``skip_search``, and in a dry run, they are not asked.
+        """
+        edit = partial(_change_service, sid, options, restart=restart, skip_search=skip_search)
+
+        def is_awaited(snapshot: Snapshot) -> bool:
+            return not (skip_search or dry_run) and _needs_admission(snapshot, sid, options)
+
+        def edit_first(snapshot: Snapshot, old: Configuration) -> Configuration:
+            new = edit(snapshot, old)
+            if not is_awaited(snapshot):
+                return new
+            # The master holds back only the definition. Other options, such as the state, would act before a refusal.
+            return old.with_service(sid, _copy_definition(new.services[sid], old.services[sid]))
+
+        revision = write_configuration(self, edit_first, dry_run=dry_run)
+        if is_awaited(revision.snapshot):
+            _await_admission(self, sid, revision)
+            complete = write_configuration(self, edit).new.services[sid]
+            revision = Revision(
+                revision.snapshot, revision.old, revision.old.with_service(sid, complete), revision.warnings
+            )
+        return _conclude_service(self, revision, sid)
+
+    def start(self, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+        """Request the state started; done when the service runs. Raises RefusedError if nothing would start it.
+
+        With ``member``, undo the stop of that member of a group instead.
+        """
+        for condition in find_conditions(ClusterView(read(self.store), time_of_day_s())):
+            if condition.code in START_REFUSALS and condition.subject in {"", sid}:
+                raise RefusedError(condition.text)
+        if member is not None:
+            return _request_member_state(self, sid, member, "started", dry_run=dry_run)
+        return self.change(sid, state="started", dry_run=dry_run)
+
+    def restart(self, sid: str, *, member: str | None = None) -> Applied:
+        """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs.
+
+        With ``member``, restart only that member of a group, and the later ones unless it is optional.
+        """
+        name = None if member is None else member.rpartition(":")[2]
+
+        def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
+            resource = get_managed(snapshot, sid)
+            if resource.state != "started":
+                raise RefusedError(
+                    f"{sid} is not running: its requested state is {resource.state}; start it with `hacore start {sid}`"
+                )
+            record = status_of(snapshot).services.get(sid)
+            if record is None or record.state not in RESTARTABLE_STATES:
+                state = record.state if record else "not managed yet"
+                raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
+            if name is not None:
+                return old.with_service(sid, _count_member_restart(sid, resource, name))
+            return old.with_service(sid, count_change(resource, restart=True))
+
+        revision = write_configuration(self, request_restart)
+        if name is not None:
+            return conclude(self, revision, partial(goals.reach_member_state, sid, name, "started"))
+        return _conclude_service(self, revision, sid)
+
+    def stop(self, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+        """Request the state stopped; done when the service has ended. It is killed after its stop timeout.
+
+        A service that is already requested to be stopped or disabled keeps that state. With ``member``, stop only that
+        member of a group, and the later ones unless it is optional.
+        """
+        if member is not None:
+            return _request_member_state(self, sid, member, "stopped", dry_run=dry_run)
+
+        def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
+            resource = get_managed(snapshot, sid)
+            return old.with_service(sid, replace(resource, state="stopped")) if resource.state == "started" else old
+
+        revision = write_configuration(self, request_stop, dry_run=dry_run)
+        return conclude(self, revision, partial(goals.reach_state, sid, revision.new.services[sid].state))
+
+    def remove(
+        self,
+        sid: str,
+        *,
+        if_running: Literal["refuse", "stop", "leave"] = "refuse",
+        timeout_s: float | None = None,
+        dry_run: bool = False,
+    ) -> Applied:
+        """Take a service out of management and out of all rules. Rules that lose their meaning are removed.
+
+        ``if_running="stop"`` disables the service and waits like ``Operation.wait``, by default for its stop timeout
+        plus 30 s. ``if_running="leave"`` leaves it running unguarded; if it is then added on another node, it may run
+        twice. Raises RefusedError while it is being moved or recovered, or is frozen.
+        """
+        if if_running == "stop":
+            _disable_and_wait(self, sid, timeout_s, dry_run=dry_run)
+        may_run = if_running == "leave" or (if_running == "stop" and dry_run)
+
+        def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
+            get_configured(old.services, sid)
+            check_stable(snapshot, sid)
+            record = status_of(snapshot).services.get(sid)
+            if record and record.state != "stopped" and not may_run:
+                raise RefusedError(
+                    f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, "
+                    f"or with --leave-running to leave it as it is"
+                )
+            return _drop_service(sid, old)
+
+        return conclude(self, write_configuration(self, drop, dry_run=dry_run))
+
+    def dismiss(self, names: Sequence[str], *, dry_run: bool = False) -> list[str]:
+        """Declare that side effects, such as ``mount:/backup``, belong to none of the services that have their warning.
+
+        Returns these services. Raises NotFoundError for a name that is in no warning.
+        """
+
+        def note(snapshot: Snapshot, old: Configuration) -> Configuration:
+            unowned = unowned_of(snapshot)
+            if unknown := {*names}.difference(*(found.names for found in unowned.values())):
+                raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
+            return old._replace(services=add_dismissals(old.services, unowned, names))
+
+        revision = write_configuration(self, note, dry_run=dry_run)
+        return sorted(sid for sid, resource in revision.new.services.items() if resource != revision.old.services[sid])
+
+
+def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) -> Applied:
+    """Return the result of a change that is done when the service is in its requested state."""
+    goal = partial(goals.reach_state, sid, revision.new.services[sid].state)
+    return conclude(cluster, revision, goal, warnings=warn_of_services(revision, [sid]))
+
+
+def insert_service(sid: str, resource: Resource, _: Snapshot, old: Configuration) -> Configuration:
+    """Return the configuration with a new service. Raises RefusedError if it exists."""
+    if sid in old.services:
+        raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
+    return old.with_service(sid, resource)
+
+
+def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
+    """Wait until the nodes have searched for a new service, and a new unit has been started."""
+
+    def mark_outdated(_: Snapshot, old: Configuration) -> Configuration:
+        return old.with_service(sid, count_change(get_configured(old.services, sid), restart=False))
+
+    is_managed = revision.new.services[sid].state != "ignored"
+    if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
+        _withdraw_if_running(cluster, sid)
+    if any(warning.code == WarningCode.RESTART_NEEDED for warning in revision.warnings):
+        write_configuration(cluster, mark_outdated)  # only now, because the LRM adopts a service at its current version
+    follow(cluster, partial(goals.finish_first_start, sid), min(timeout_s, MAX_FIRST_START_WAIT_S))
+
+
+def _silence(cluster: StoreConnection) -> StoreConnection:
+    """Return the same connection, but without reports of progress."""
+    return StoreConnection(cluster.directory, cluster.store)
+
+
+def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
+    """Remove a service that was just added and runs on another node, and raise RefusedError."""
+
+    def list_running(snapshot: Snapshot) -> list[str]:
+        reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
+        return [node for node, report in reports.items() if report == "running"]
+
+    def withdraw(snapshot: Snapshot, old: Configuration) -> Configuration:
+        return old.without_service(sid) if list_running(snapshot) else old
+
+    if running := list_running(restore_configuration(cluster, withdraw)):
+        raise RefusedError(
+            f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, with all its "
+            f"processes, or add it with --node {running[0]} if no other service manages it"
+        )
+
+
+def _warn_of_new_service(snapshot: Snapshot, sid: str) -> tuple[Condition, ...]:
+    advice = [WarningCode.NOT_MONITORED]
+    if sid in status_of(snapshot).services:
+        advice.append(WarningCode.NODES_UNCHECKED)
+    return find_request_warnings(ClusterView(snapshot, time_of_day_s()), {sid: advice})
+
+
+def _change_service(
+    sid: str, options: ServiceOptions, snapshot: Snapshot, old: Configuration, *, restart: bool, skip_search: bool
+) -> Configuration:
+    current = get_configured(old.services, sid)
+    new = update_version(current, apply_options(current, options), restart=restart)
+    if skip_search and _needs_admission(snapshot, sid, options):
+        new = replace(new, searched_version=new.version)
+    return old.with_service(sid, new)
+
+
+def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
+    """Whether the options ask for a definition for which the other nodes must search."""
+    view = ClusterView(snapshot, time_of_day_s())
+    stored, admitted = view.resources[sid], get_admitted(view, sid)
+    new = apply_options(stored, options)
+    # Another writer may have stored the same definition, which is still held back and may yet be undone.
+    is_asked = new.config != stored.config or apply_options(admitted, options).config != admitted.config
+    return is_asked and is_search_needed(view, sid, new)
+
+
+def _copy_definition(source: Resource, target: Resource) -> Resource:
+    """Return ``target`` with the fields of ``source`` that the master admits."""
+    fields = ("config", "version", "restart_version", "added_versions")
+    return replace(target, **{name: getattr(source, name) for name in fields})
+
+
+def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> None:
+    """Return when the master has admitted the service's new definition. Otherwise undo it, and raise RefusedError.
+
+    No LRM reads a definition before its admission. So if the caller is killed, the change only stays held back.
+    """
+    previous, written = revision.old.services[sid], revision.new.services[sid]
+    goal = partial(goals.admit_definition, sid, written)
+
+    def check_progress(snapshot: Snapshot) -> goals.Progress:
+        return goals.check_goal(goal, ClusterView(snapshot, time_of_day_s()))
+
+    def undo(snapshot: Snapshot, old: Configuration) -> Configuration:
+        current = old.services.get(sid)
+        if current is None or current.config != written.config or check_progress(snapshot).done:
+            return old
+        if current.version != written.version:  # a restart was requested meanwhile
+            return old.with_service(sid, replace(current, config=previous.config))
+        return old.with_service(sid, _copy_definition(previous, current))
+
+    try:
+        follow(_silence(cluster), goal, ADMISSION_TIMEOUT_S)
+    finally:  # also after Ctrl-C
+        outcome = check_progress(restore_configuration(cluster, undo))
+    if not outcome.done:
+        raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
+
+
+def _request_member_state(cluster: StoreConnection, sid: str, member: str, state: str, *, dry_run: bool) -> Applied:
+    name = member.rpartition(":")[2]
+
+    def request(snapshot: Snapshot, old: Configuration) -> Configuration:
+        resource = get_managed(snapshot, sid)
+        stopped = {*resource.stopped_members, name} if state == "stopped" else {*resource.stopped_members} - {name}
+        new = replace(resource, stopped_members=sorted(stopped))
+        if state == "started":
+            _require_enabled(sid, new, name)
+        return old.with_service(sid, new)
+
+    revision = write_configuration(cluster, request, dry_run=dry_run)
+    if state == "started" and revision.new.services[sid].state != "started":
+        return conclude(cluster, revision)  # it starts with its group
+    return conclude(cluster, revision, partial(goals.reach_member_state, sid, name, state))
+
+
+def _require_enabled(sid: str, resource: Resource, name: str) -> None:
+    """Raise InvalidInputError if the group has no such member, and RefusedError if a stop keeps the member down."""
+    part = get_part_id(sid, resource, name)
+    for stopped in resource.stopped_members:
+        if part in assign_roles(resource.part_ids(), resource.optional_members, [stopped]).disabled:
+            raise RefusedError(
+                f"{part} cannot run while {stopped} is stopped; run `hacore start {sid} --member {stopped}`"
+            )
+
+
+def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:
+    """Return the resource with a request to restart the member. Raises InvalidInputError and RefusedError."""
+    _require_enabled(sid, resource, name)
+    if not assign_roles(resource.part_ids(), resource.optional_members, [name]).disabled:
+        raise RefusedError(f"{name} is the first required member, so all would restart; run `hacore restart {sid}`")
+    restarts = resource.member_restarts
+    return replace(resource, member_restarts={**restarts, name: restarts.get(name, 0) + 1})
+
+
+def _drop_service(sid: str, old: Configuration) -> Configuration:
+    return old.without_service(sid)._replace(rules=drop_services(old.rules, {sid}))
+
+
+def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
+    from hacore.services import stop_timeout_s
+
+    def disable(snapshot: Snapshot, old: Configuration) -> Configuration:
+        resource = get_configured(old.services, sid)
+        if resource.state == "ignored":
+            raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
+        check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
+        check_rules_are_followed(Revision(snapshot, old, _drop_service(sid, old)))  # a refusal must precede the stop
+        return old.with_service(sid, replace(resource, state="disabled"))
+
+    revision = write_configuration(cluster, disable, dry_run=dry_run)
+    if dry_run or sid not in status_of(revision.snapshot).services:
+        return
+    if timeout_s is None:
+        timeout_s = stop_timeout_s(sid, revision.new.services[sid].config) + REMOVE_MARGIN_S
+    try:
+        conclude(cluster, revision, partial(goals.reach_state, sid, "disabled")).wait(timeout_s)
+    except WaitTimeoutError as problem:
+        raise WaitTimeoutError(f"{problem}; when it is stopped, run `hacore remove {sid}` again") from None

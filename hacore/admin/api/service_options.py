@@ -1,0 +1,130 @@
+"""The options of ``add`` and ``change``, and the versions by which a change that needs a restart is recognized."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from hacore.admin.api.arguments import (
+    convert_argument,
+)
+from hacore.core.documents.checks import KINDS
+from hacore.core.documents.redaction import refuse_masks
+from hacore.core.documents.schema import (
+    MEMBER_LISTS,
+    SERVICE_SETTINGS,
+    Resource,
+    dump,
+)
+from hacore.core.errors import ArgumentError
+from hacore.core.protocol.requests import JSON
+
+ServiceOptions: TypeAlias = Mapping[str, Any]
+"""The keyword arguments of ``add`` and ``change``: see docs/api.md."""
+TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
+"""The settings of types that have an option of their own."""
+_OPTION_NAMES = (
+    *(*SERVICE_SETTINGS, *TYPE_SETTINGS, *MEMBER_LISTS),
+    *("settings", "secrets", "health", "member_health", "holds"),
+)
+
+
+def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
+    """Return the resource, changed by the options. Raises ArgumentError."""
+    # Other fields of a resource, such as its node and its versions, must change only after their own checks.
+    if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
+        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
+    refuse_masks(options.get("settings"))
+    config = dict(resource.config)
+    members = [*resource.part_ids(), *convert_argument("members", options.get("members") or [], list[str])]
+    sections = {member.partition(":")[2] for member in members}
+    for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
+        _set_path(config, _split_key(key, sections), value)
+    for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
+        if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
+            raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
+        _set_path(config, key.split("."), {"file": path})
+    config |= {key: value for key, value in options.items() if key in TYPE_SETTINGS}
+    try:
+        # As the nodes will read them: a tuple becomes a list.
+        changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
+        return msgspec.convert({**dump(_drop_former_members(resource, config)), **options, **changed}, Resource)
+    except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
+        raise ArgumentError(f"invalid option: {problem}") from None
+
+
+def _drop_former_members(resource: Resource, config: dict[str, JSON]) -> Resource:
+    """Return the resource without the optional and stopped members that the new configuration lacks."""
+    names = {part.partition(":")[2] for part in replace(resource, config=config).part_ids()}
+    return replace(resource, **{key: [it for it in getattr(resource, key) if it in names] for key in MEMBER_LISTS})
+
+
+def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:
+    """Return the fields with health checks. The check of a former member is removed with the member."""
+
+    def change(old: JSON, new: Mapping[str, JSON]) -> dict[str, JSON]:
+        refuse_masks(new)
+        replaced = KINDS if any(kind in new for kind in KINDS) else ()
+        kept = old.items() if new and isinstance(old, dict) else ()
+        return {**{key: value for key, value in kept if key not in replaced}, **new}
+
+    health, members = resource.health, resource.member_health
+    if "health" in options:
+        health = change(health, convert_argument("health", options["health"], dict[str, JSON]))
+    if "members" in options:
+        names = {str(member).partition(":")[2] for member in options["members"]}
+        members = {name: check for name, check in members.items() if name in names}
+    changes = convert_argument("member_health", options.get("member_health", {}), dict[str, dict[str, JSON]])
+    members = members | {name: change(members.get(name), new) for name, new in changes.items()}
+    return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
+
+
+def _split_key(key: str, sections: Collection[str]) -> list[str]:
+    """Split a key at its dots, except for that in the name of a member such as ``backup.timer``."""
+    path = key.split(".")
+    section = ".".join(path[:2])
+    return [section, *path[2:]] if section in sections else path
+
+
+def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:
+    """Set the value at the path, or delete it if the value is None. Dictionaries on the way are copied, not changed."""
+    key, *deeper = path
+    if deeper:
+        inner = config.get(key, {})
+        if not isinstance(inner, dict):
+            raise ArgumentError(f"'{key}' is not a group of settings, but {inner!r}")
+        config[key] = dict(inner)
+        _set_path(config[key], deeper, value)
+    elif value is None:
+        config.pop(key, None)
+    else:
+        config[key] = value
+
+
+def changed_start_settings(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> tuple[str, ...]:
+    """Return the names of the settings that differ and take effect only when the service starts."""
+    from hacore.services import split_config
+
+    before, after = split_config(old)[0], split_config(new)[0]
+    return tuple(sorted(key for key in {*before, *after} if before.get(key) != after.get(key)))
+
+
+def count_change(resource: Resource, *, restart: bool) -> Resource:
+    """Return the resource with a new version, so that a service that runs with an older one is recognized."""
+    version = resource.version + 1
+    restart_version = version if restart else resource.restart_version
+    return msgspec.structs.replace(resource, version=version, restart_version=restart_version)
+
+
+def update_version(old: Resource, new: Resource, *, restart: bool) -> Resource:
+    """Return ``new``, with the next version if a changed setting takes effect only at a start."""
+    if not changed_start_settings(old.config, new.config):
+        return new
+    new = count_change(new, restart=restart)
+    added = old.added_versions | {part: new.version for part in new.part_ids() if part not in old.part_ids()}
+    return replace(new, added_versions={part: added[part] for part in new.part_ids() if part in added})

@@ -1,0 +1,165 @@
+"""Reads and changes the cluster's rules, settings and fence devices."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from hacore.admin.api import goals
+from hacore.admin.api.cluster_file import (
+    check_setting,
+)
+from hacore.admin.api.configuration import Configuration
+from hacore.admin.api.node_queries import get_levels
+from hacore.admin.api.store_access import StoreConnection, read
+from hacore.admin.api.write_path import Applied, conclude, write_configuration
+from hacore.core.documents.redaction import is_secret
+from hacore.core.documents.rules import (
+    Rule,
+    Rules,
+    compile_rules,
+    rules_of,
+)
+from hacore.core.documents.schema import (
+    FenceDevice,
+    Secret,
+    Settings,
+    dump,
+    members_of,
+    settings_of,
+)
+from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
+from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.node.config.machine import load_config
+
+
+@dataclass(frozen=True, slots=True)
+class RuleReport:
+    """Rules by id, and the reasons why some of them cannot be followed. The master follows the others."""
+
+    rules: Rules
+    infeasible: Mapping[str, list[str]]
+
+    def status_of(self, id_: str) -> Literal["followed", "infeasible", "disabled"]:
+        return "disabled" if self.rules[id_].disable else "infeasible" if id_ in self.infeasible else "followed"
+
+
+class SettingsEditor(StoreConnection):
+    """The methods of ``Cluster`` for rules, settings and fence devices."""
+
+    def rules(self) -> RuleReport:
+        """Return the rules, and which of them cannot be followed."""
+        seen = read(self.store)
+        current = rules_of(seen)
+        return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
+
+    def add_rule(self, id_: str, rule: Rule, *, dry_run: bool = False) -> Applied:
+        """Add a rule. Its services may be added later.
+
+        Raises RefusedError if the id is in use, if the rule cannot be followed, or if it would switch off another rule.
+        """
+
+        def insert(_: Snapshot, old: Configuration) -> Configuration:
+            if id_ in old.rules:
+                raise RefusedError(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
+            return old.with_rules({id_: rule})
+
+        return conclude(self, write_configuration(self, insert, dry_run=dry_run))
+
+    def remove_rule(self, id_: str, *, dry_run: bool = False) -> Applied:
+        """Remove a rule. Raises NotFoundError."""
+
+        def drop(_: Snapshot, old: Configuration) -> Configuration:
+            if id_ not in old.rules:
+                existing = ", ".join(sorted(old.rules)) or "none"
+                raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
+            return old._replace(rules={name: rule for name, rule in old.rules.items() if name != id_})
+
+        return conclude(self, write_configuration(self, drop, dry_run=dry_run))
+
+    def settings(self) -> Settings:
+        """Return the cluster's settings. The field ``fencing`` may contain passwords."""
+        return settings_of(read(self.store))
+
+    def change_settings(self, changes: Mapping[str, JSON], *, dry_run: bool = False) -> Applied:
+        """Change all of these settings, or none: ``{"scheduler": "static", "timing.round_s": 1}``. None is the default.
+
+        Done when all nodes that are online use the new timing. Raises InvalidInputError for an invalid or unsafe value,
+        and RefusedError for a timing that is too short for corosync's timeouts.
+        """
+        for name, value in changes.items():
+            check_setting(name, value)
+
+        def merge(_: Snapshot, old: Configuration) -> Configuration:
+            return old._replace(settings=merge_settings(self.directory, old.settings, changes))
+
+        # A repeated command also waits for the timing, which the nodes may not use yet.
+        awaited = [goals.use_timing] if any(name.startswith("timing.") for name in changes) else []
+        return conclude(self, write_configuration(self, merge, dry_run=dry_run), *awaited)
+
+    def add_fence_device(
+        self,
+        node: str,
+        agent: str,
+        parameters: Mapping[str, str | Secret],
+        *,
+        level: int | None = None,
+    ) -> Applied:
+        """Add a fence device for a node, as a new last level, or to an existing ``level``, counted from 1.
+
+        A password must be a ``Secret``, which names a file on each node; otherwise this raises ArgumentError. Raises
+        PowerError if the agent on this machine rejects the parameters, and RefusedError if the device is in use.
+        """
+        for name, value in parameters.items():
+            if isinstance(value, str) and is_secret(name, value):
+                raise ArgumentError(
+                    f"--set {name}: other users can read command lines; write the secret into a file on each node, and "
+                    f"pass --secret {name}=FILE"
+                )
+        device = FenceDevice(agent, dict(parameters))
+
+        def insert(_: Snapshot, old: Configuration) -> Configuration:
+            levels = [list(devices) for devices in old.settings.fencing.get(node, [])]
+            if level is None or level == len(levels) + 1:
+                levels.append([device])
+            elif 1 <= level <= len(levels):
+                levels[level - 1].append(device)
+            else:
+                raise NotFoundError(f"{node} has {len(levels)} levels; the next one is {len(levels) + 1}")
+            return old.with_fence_devices({node: levels})
+
+        return conclude(self, write_configuration(self, insert))
+
+    def remove_fence_devices(self, node: str, *, level: int | None = None) -> Applied:
+        """Remove all fence devices of a node, or those of one level; later levels move up. Raises NotFoundError."""
+
+        def drop(_: Snapshot, old: Configuration) -> Configuration:
+            levels = get_levels(old.settings, node)
+            if level is None:
+                return old.with_fence_devices({node: []})
+            if not 1 <= level <= len(levels):
+                raise NotFoundError(f"{node} has no level {level}, only {len(levels)}")
+            return old.with_fence_devices({node: levels[: level - 1] + levels[level:]})
+
+        return conclude(self, write_configuration(self, drop))
+
+
+def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSON]) -> Settings:
+    """Return the settings with changes as for :func:`change_settings`. Raises InvalidInputError."""
+    timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
+    store_defaults = load_config(directory).store.timing
+    timing = {name: store_defaults.get(name) if value is None else value for name, value in timing.items()}
+    plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
+    merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
+    try:
+        return msgspec.convert(_without_defaults(merged), Settings)
+    except msgspec.ValidationError as problem:
+        raise InvalidInputError(str(problem)) from None
+
+
+def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
+    return {name: value for name, value in values.items() if value is not None}

@@ -1,0 +1,161 @@
+"""The one way to write the configuration of a cluster, and the result of such a write.
+
+Every command that changes the configuration passes an :data:`Edit` to :func:`write_configuration`, which
+
+1. reads the documents, and applies the edit,
+2. checks the result, first by the documents alone, then with this machine's drivers, fence agents and corosync,
+3. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
+
+``hacore document`` must also work while documents are invalid. So it reads and writes them itself, and uses
+:class:`ChangeChecks` for step 2.
+
+Only what the edit changes is checked. So an existing problem never blocks another change, such as the way out of it.
+The daemons do not depend on these checks: see :mod:`hacore.core.manager.admission`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeAlias
+
+from hacore.admin.api import goals
+from hacore.admin.api.change_checks import ChangeChecks, Locator, without_place
+from hacore.admin.api.cluster_file import (
+    Difference,
+)
+from hacore.admin.api.configuration import READ_KEYS, Configuration, Revision, find_writes, list_newly_managed, place
+from hacore.admin.api.control import Operation
+from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.core.documents.schema import (
+    Resource,
+)
+from hacore.core.manager.admission import apply_admitted
+from hacore.core.manager.dry_run import (
+    Plan,
+)
+from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.linux.clock import time_of_day_s
+
+RESTARTABLE_STATES = frozenset({"started", "freeze"})
+"""States in which a service runs, and in which a requested restart is carried out."""
+Edit: TypeAlias = Callable[[Snapshot, Configuration], Configuration]
+"""Returns the new configuration, given the documents and the current one. It may be called again after a conflict."""
+
+
+def write_configuration(
+    cluster: StoreConnection,
+    edit: Edit,
+    *,
+    dry_run: bool = False,
+    locate: Locator = without_place,
+    depends_on: tuple[str, ...] = (),
+) -> Revision:
+    """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
+
+    ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
+    Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
+    """
+    checks = ChangeChecks(cluster.directory, locate)
+    attempts: list[Revision] = []
+
+    def attempt(snapshot: Snapshot) -> dict[str, JSON]:
+        old = Configuration.from_snapshot(snapshot)
+        new = place(snapshot, edit(snapshot, old))
+        attempts.append(Revision(snapshot, old, new, checks.run(Revision(snapshot, old, new))))
+        return find_writes(old, new)
+
+    update_all(cluster.store, attempt, READ_KEYS + depends_on, dry_run=dry_run)
+    return attempts[-1]
+
+
+def restore_configuration(cluster: StoreConnection, undo: Edit) -> Snapshot:
+    """Write an edit that only undoes the caller's own, and return the documents before that. Raises StoreError.
+
+    Nothing is checked, because a problem of the earlier configuration must not keep a refused change in place.
+    """
+    attempts: list[Snapshot] = []
+
+    def attempt(snapshot: Snapshot) -> dict[str, JSON]:
+        attempts.append(snapshot)
+        old = Configuration.from_snapshot(snapshot)
+        return find_writes(old, undo(snapshot, old))
+
+    update_all(cluster.store, attempt, READ_KEYS)
+    return attempts[-1]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Applied(Operation):
+    """A change of the configuration that was written, or would be after a dry run."""
+
+    _revision: Revision = field(repr=False)
+
+    @property
+    def differences(self) -> tuple[Difference, ...]:
+        """The added, changed and removed entries, as in a cluster file."""
+        return self._revision.differences
+
+    @property
+    def plan(self) -> Plan:
+        """What the master does because of the change."""
+        return self._revision.plan
+
+    @property
+    def restarts(self) -> tuple[str, ...]:
+        """The running services that are restarted."""
+        view = ClusterView(self._revision.snapshot, time_of_day_s())
+        old, new = self._revision.old.services, self._revision.new.services
+        requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
+        return tuple(sid for sid in requested if is_outdated(view, sid, new[sid]))
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether anything was written, or would be after a dry run."""
+        return bool(self.differences or self.restarts)
+
+
+def conclude(
+    cluster: StoreConnection, revision: Revision, *awaited: goals.Goal, warnings: Iterable[Condition] = ()
+) -> Applied:
+    """Return the result of a change that is done when these goals are reached."""
+    return Applied(cluster, partial(goals.reach_all, awaited), (*revision.warnings, *warnings), _revision=revision)
+
+
+def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
+    """Whether the service should run, and runs with an older version than this one."""
+    record = view.manager.services.get(sid) if resource.state == "started" and resource.version else None
+    if record is None or not record.running or record.state not in RESTARTABLE_STATES:
+        return False
+    return view.get_started_version(sid) < resource.version
+
+
+def warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Condition, ...]:
+    """Return the conditions of these services that matter after the change."""
+    old, new = revision.old.services, revision.new.services
+    advice: dict[str, list[WarningCode]] = {sid: [] for sid in sids}
+    newly_managed, before = set(list_newly_managed(revision)), ClusterView(revision.snapshot, time_of_day_s())
+    redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
+    for sid, codes in advice.items():
+        if sid in newly_managed or (sid in redefined and is_search_needed(before, sid, new[sid])):
+            codes.append(WarningCode.NODES_UNCHECKED)
+    return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice, redefined)
+
+
+def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:
+    """Whether the master lets the other nodes search for this definition of a service that it manages already."""
+    if new.state == "ignored" or sid not in view.manager.services:
+        return False
+    in_effect = get_admitted(view, sid).config
+    if in_effect == new.config:
+        return False
+    return not describe_service(sid, in_effect).includes(describe_service(sid, new.config))
+
+
+def get_admitted(view: ClusterView, sid: str) -> Resource:
+    entry = view.admitted.get(sid)
+    return apply_admitted({sid: view.resources[sid]}, {sid: entry} if entry else {})[sid]

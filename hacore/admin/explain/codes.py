@@ -1,0 +1,352 @@
+"""A condition, and the codes of all conditions. :mod:`hacore.admin.explain.conditions` finds those that hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from enum import Enum, StrEnum, auto
+from typing import Self
+
+from hacore.core.errors import RefusedError
+
+OFFLINE_STATES = frozenset({"unknown", "gone"})
+
+
+class Subject(StrEnum):
+    """What the ``subject`` of a condition names."""
+
+    CLUSTER = "cluster"
+    """The subject is empty."""
+    DOCUMENT = "document"
+    ETCD_MEMBER = "etcd member"
+    CERTIFICATE = "etcd member or file"
+    RULE = "rule"
+    NODE = "node"
+    SERVICE = "service"
+    MACHINE = "this machine"
+    """Only a check on the machine finds the condition. The subject is empty, or names a file, a unit or the like."""
+
+
+class Severity(Enum):
+    """What a condition means for an operator. It decides which commands show the condition."""
+
+    OUTDATED = auto()
+    """An obstacle for everything: all states are only the last known ones."""
+    OBSTACLE = auto()
+    """A warning that also keeps its subject waiting."""
+    FAILURE = auto()
+    """A warning with which no node should start, so `hacore doctor` fails."""
+    WARNING = auto()
+    """It may need attention, but nothing waits for it."""
+    DELAY = auto()
+    """No warning, but a reason for waiting: a normal step, or a detail of an obstacle."""
+    ADVICE = auto()
+    """It matters only for certain requests, which ask for its code or construct the condition themselves."""
+
+
+class WarningCode(StrEnum):
+    """The stable name of a condition, with its subject, severity and meaning. docs/codes.md is generated from this."""
+
+    subject: Subject
+    severity: Severity
+
+    def __new__(cls, value: str, subject: Subject = Subject.CLUSTER, severity: Severity = Severity.WARNING) -> Self:
+        code = str.__new__(cls, value)
+        code._value_, code.subject, code.severity = value, subject, severity
+        return code
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether ``status`` shows it, and so do ``doctor``, the metrics and the status page."""
+        return self.severity not in {Severity.DELAY, Severity.ADVICE}
+
+    @property
+    def is_waited_for(self) -> bool:
+        """Whether ``why waiting`` and ``--wait`` give it as a reason."""
+        return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.DELAY}
+
+    LOCAL_CLUSTER_STOPPED = auto(), Subject.CLUSTER, Severity.OUTDATED
+    """The local cluster is not running, so the states are the last known ones."""
+    NO_ACTIVE_MASTER = auto(), Subject.CLUSTER, Severity.OUTDATED
+    """No master renews its lock. The states are the last known ones, and no service is recovered."""
+    DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """No service is started, stopped or recovered until `hacore arm`."""
+    SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """All services are stopped by `hacore shutdown`, until the next boot or `hacore shutdown --cancel`."""
+    TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """A change of the timing has not reached all nodes yet."""
+    INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.FAILURE
+    """A part of the document cannot be used."""
+    ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member does not answer, or reaches no leader."""
+    ETCD_PACKETS_LOST = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member answers this machine only in small packets. Check the MTU."""
+    ETCD_CLOCK_DIFFERS = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """The clocks of an etcd member and of this machine differ by over a minute, or disagree about a certificate."""
+    ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    """An etcd member rejects this machine's certificate, or the reverse. A wrong clock may be the cause."""
+    ETCD_NO_MAJORITY = auto(), Subject.CLUSTER, Severity.WARNING
+    """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
+    ETCD_SINGLE_MEMBER = auto(), Subject.CLUSTER, Severity.WARNING
+    """etcd has only one voting member, although there are several nodes and endpoints."""
+    AUTHORITY_SINGLE_COPY = auto(), Subject.NODE, Severity.WARNING
+    """No other node reports a copy of the certificate authority."""
+    PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE, Severity.WARNING
+    """The node of a pair has no fence device, so the other node cannot take over by itself."""
+    CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
+    """The certificate of an etcd member, or of this machine, expires within 60 days."""
+    RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING
+    """The rule cannot be followed."""
+    MACHINE_REFUSED = auto(), Subject.NODE, Severity.WARNING
+    """Another machine has tried to run as the node."""
+    NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node is being fenced."""
+    NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
+    """The node writes no heartbeat."""
+    NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node is online, but [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
+    NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node's disk, or an operation on a service there, does not answer."""
+    DISK_FULL = auto(), Subject.NODE, Severity.WARNING
+    """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
+    NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node stops its services for a shutdown. They start elsewhere when that is done."""
+    NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
+    """Maintenance is requested, or has begun."""
+    NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
+    """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
+    NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
+    """A node check fails on the node, or cannot be run there."""
+    WATCHDOG_FALLBACK = auto(), Subject.NODE, Severity.WARNING
+    """The node's hardware watchdog [is missing](watchdog.md#a-node-without-a-watchdog), so it uses softdog."""
+    LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node cannot renew its lock, and other nodes extend its lease."""
+    LEASE_NOT_EXTENDED = auto(), Subject.NODE, Severity.WARNING
+    """Other leases are extended, but not this one, so the node's services may be down."""
+    ALL_NODES_NEEDED = auto(), Subject.CLUSTER, Severity.WARNING
+    """A lease is extended. Do not stop any node."""
+    SECOND_COPY_STUCK = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy runs and cannot be stopped. Stop the copy, or power its node off."""
+    SECOND_COPY_RUNNING = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy runs, and is being stopped."""
+    SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
+    """A second copy has run within the last day. Check the service's data."""
+    REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
+    """Both [replicas](resources.md#replicated-data) were written independently. Discard the outdated one."""
+    REPLICA_UNSAFE = auto(), Subject.SERVICE, Severity.WARNING
+    """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
+    REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
+    """Reads and writes wait, because a node has lost its peer and has no claim yet."""
+    REPLICA_RESYNCING = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica is being resynchronised."""
+    REPLICA_DISCONNECTED = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica is not connected to its peer, or cannot be inspected."""
+    REPLICA_OUTDATED = auto(), Subject.SERVICE, Severity.WARNING
+    """A replica may lack confirmed writes, so the service cannot start on its node."""
+    SERVICE_CONFLICT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The master does not admit the service, or its change."""
+    SERVICE_UNREADABLE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The configuration or the record is invalid, so the service is left alone."""
+    SERVICE_UNPROCESSED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """No master has processed the service yet."""
+    SERVICE_ERROR = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is in the state `error`, and is not managed."""
+    SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service could not be started or monitored."""
+    SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service or a part of it has failed its health check, and is restarted."""
+    HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A health check cannot be run."""
+    MEMBER_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """An optional member of the group has failed, and is retried on its node. The others keep running."""
+    MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """An optional or stopped member cannot be stopped or monitored, which would block a move of the group."""
+    MEMBER_STOPPED = auto(), Subject.SERVICE, Severity.WARNING
+    """An operator has requested that a required member of the group is stopped."""
+    REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service may be down: its node is online, but has booted or released its lock since it last reported."""
+    STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is disabled, but could not be stopped."""
+    LOCATION_UNCERTAIN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service may run on either node of a live move."""
+    LAST_FAILURE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The reason why the last operation has failed."""
+    WAITS_FOR_FENCING = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is recovered when its node is fenced."""
+    NO_RECOVERY_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """No allowed node is online."""
+    NO_ROOM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """It cannot start or leave its node, because too little memory is free."""
+    STOPPED_FOR_REBOOT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service starts elsewhere unless its node returns in time."""
+    SERVICE_FROZEN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not managed until its LRM is active again."""
+    NO_SUCH_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The node of a new service is not a member of the cluster."""
+    WAITS_FOR_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The node of a new service is offline, or cannot run services."""
+    MAY_RUN_ELSEWHERE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A new service is not started until the other nodes report its absence."""
+    WAITS_FOR_NODE_CHECK = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not started or restarted until a node passes its checks."""
+    WAITS_FOR_REPLICA = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is not recovered, because no online node has a current replica."""
+    WAITS_FOR_START_ORDER = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service waits for another service."""
+    STOPS_WITH_REQUIRED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service must stop, because one that it requires has ended, or is about to."""
+    WAITS_FOR_DEPENDENTS = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The stop, relocation or restart of the service waits for the stops of those that require it."""
+    WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service is down or a request waits, because of an operation such as a backup or a package upgrade."""
+    SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service has a lock that no running operation holds, so it is left alone."""
+    SIDE_EFFECT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """Something that no service owns [appeared during its start](resources.md#side-effects), so it cannot move."""
+    MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service should leave its node, and the last attempt has failed."""
+    MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
+    """A recent move has failed and is not repeated, but may have interrupted the service."""
+    MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
+    RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service returns to its preferred node later, because that node has failed recently."""
+    COMPANIONS_APART = auto(), Subject.SERVICE, Severity.WARNING
+    """The service runs on another node than one with which it must stay, and neither is moving."""
+    SERVICES_NOT_APART = auto(), Subject.SERVICE, Severity.WARNING
+    """The service shares its node with one from which it is kept apart if possible."""
+    RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
+    """The service runs with an old configuration."""
+    BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The maintenance of a node waits for the service to leave."""
+    NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
+    LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `apply`, `doctor`: other nodes cannot use the service's data, so its recovery fails or loses data."""
+    WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
+    """`migrate`, `relocate`: the service will move on to a preferred node."""
+    NOT_MONITORED = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`: a unit of the service has no process, so only a health check would notice its failure."""
+    START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
+    """`add`, `apply`, `doctor`, moves and maintenance: the node lacks something, such as the image."""
+    NEEDED_FOR_QUORUM = auto(), Subject.NODE, Severity.ADVICE
+    """`enable_maintenance`: etcd loses its quorum if the node is switched off."""
+    NODES_DIFFER = auto(), Subject.CLUSTER, Severity.ADVICE
+    """`apply`: the file names other nodes than the cluster has."""
+    DECISIONS_BLOCKED = auto(), Subject.CLUSTER, Severity.DELAY
+    """Nothing is decided until an invalid document is repaired."""
+    IN_TRANSITION = auto(), Subject.SERVICE, Severity.DELAY
+    """The service is not in its requested state."""
+    NODE_UNRESPONSIVE = auto(), Subject.SERVICE, Severity.DELAY
+    """The service's node is not online, and not marked for fencing yet."""
+    NODE_UNSUITABLE = auto(), Subject.SERVICE, Severity.DELAY
+    """The service needs another node, and these nodes cannot take it."""
+    HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    """The service has not passed its health check since its start."""
+    MEMBER_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    """A member of the running group has not been started, stopped or restarted yet."""
+    OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
+    """An operation outside hacore has locked the service, and no request waits for it."""
+    CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    """`hacore.toml` or a file that it names is missing or cannot be used, or it names no node."""
+    FILE_EXPOSED = auto(), Subject.MACHINE, Severity.FAILURE
+    """Other users can change the configuration or the node's state, or can read a secret."""
+    PLUGIN_BROKEN = auto(), Subject.MACHINE, Severity.FAILURE
+    """An installed service type cannot be loaded, or two packages define it."""
+    CERTIFICATE_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    """The client certificate has expired, or cannot be used."""
+    ETCD_UNPROTECTED = auto(), Subject.MACHINE, Severity.FAILURE
+    """etcd is used without TLS, or without a user."""
+    ETCD_UNSAFE_VERSION = auto(), Subject.MACHINE, Severity.FAILURE
+    """Members of this etcd version can disagree about the data."""
+    STORE_UNAVAILABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The store does not answer, or refuses a write."""
+    STORE_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
+    """A write takes longer than `call_timeout_s`, and on etcd than half of `max_call_s`."""
+    NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
+    """The store's cluster lacks this machine's node, or the node belongs to another machine."""
+    QUOTA_EXCEEDED = auto(), Subject.MACHINE, Severity.FAILURE
+    """etcd has raised the alarm NOSPACE, and rejects writes."""
+    COROSYNC_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
+    """With corosync's timeouts, the loss of one node may kill the services of all others."""
+    CLOCK_COARSE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The clock source stops while interrupts are disabled."""
+    WATCHDOG_UNUSABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    """The watchdog is missing, emulated, or cannot be used."""
+    FENCE_DEVICE_FAILED = auto(), Subject.MACHINE, Severity.FAILURE
+    """A fence device does not report its state."""
+    SERVICE_OTHER_STARTER = auto(), Subject.MACHINE, Severity.FAILURE
+    """Something else would start a service, too."""
+    SERVICE_DISK_CONFLICT = auto(), Subject.MACHINE, Severity.FAILURE
+    """Two guests write to the same disk."""
+    SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
+    """A service cannot be checked on this node."""
+    AUTOSTART_FOUND = auto(), Subject.MACHINE, Severity.WARNING
+    """Something starts by itself, and may belong to a service."""
+    PACEMAKER_FOUND = auto(), Subject.MACHINE, Severity.WARNING
+    """Pacemaker runs on this machine, or starts at boot."""
+    CLOCK_RATE = auto(), Subject.MACHINE, Severity.WARNING
+    """chronyd may change the clock's rate by more than the timing allows."""
+    WATCHDOG_SOFTDOG = auto(), Subject.MACHINE, Severity.WARNING
+    """The watchdog is a timer in the kernel."""
+    WATCHDOG_UNTESTED = auto(), Subject.MACHINE, Severity.WARNING
+    """The watchdog was never seen to reset this machine."""
+    GROUPS_UNAVAILABLE = auto(), Subject.MACHINE, Severity.WARNING
+    """Services cannot get control groups that only hacore manages."""
+    KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE, Severity.WARNING
+    """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
+    UNIT_INACTIVE = auto(), Subject.MACHINE, Severity.WARNING
+    """hacore does not run or start at boot, or a machine of a pair does not run `hacore-takeover.service`."""
+    VERSION_DIFFERS = auto(), Subject.MACHINE, Severity.WARNING
+    """The running version is not the installed one."""
+    PEER_UNREACHABLE = auto(), Subject.MACHINE, Severity.WARNING
+    """A node does not answer on its UDP port, so it cannot extend this node's lease."""
+    QUOTA_NEAR = auto(), Subject.MACHINE, Severity.WARNING
+    """An etcd member uses most of its quota."""
+    COMPACTION_OFF = auto(), Subject.MACHINE, Severity.WARNING
+    """etcd's compaction seems to be off."""
+    DOCUMENT_LARGE = auto(), Subject.MACHINE, Severity.WARNING
+    """A document approaches etcd's default limit for a request."""
+    COROSYNC_LITTLE_HEADROOM = auto(), Subject.MACHINE, Severity.WARNING
+    """With corosync's timeouts, services survive only a short network outage."""
+    PMXCFS_NO_REDUNDANCY = auto(), Subject.MACHINE, Severity.WARNING
+    """pmxcfs does not run on all nodes, or the loss of one node would stop it."""
+    STORE_UNCHECKED = auto(), Subject.MACHINE, Severity.WARNING
+    """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
+
+
+@dataclass(frozen=True)
+class Condition:
+    """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
+
+    code: WarningCode
+    subject: str
+    """The name of what the code declares, such as a node or a service; "" for the whole cluster."""
+    problem: str
+    """What is the case, in words that name the subject. ``--wait`` prints each change, so it has no countdown."""
+    remedy: str = ""
+    """What an operator can do, or what comes next."""
+    text: str = field(init=False)
+    """The problem and the remedy."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "text", f"{self.problem}; {self.remedy}" if self.remedy else self.problem)
+
+    def is_about(self, kind: Subject, name: str) -> bool:
+        return self.code.subject is kind and self.subject == name
+
+
+def refuse_failures(conditions: Iterable[Condition]) -> list[Condition]:
+    """Return the conditions if none of them is a failure. Otherwise raise RefusedError with all failures."""
+    found = list(conditions)
+    if failures := [condition.text for condition in found if condition.code.severity is Severity.FAILURE]:
+        raise RefusedError(". ".join(failures))
+    return found
+
+
+def format_age(age_s: float) -> str:
+    """Return a duration in its largest unit: "90 s", "5 min", "3 h" or "4 days"."""
+    for unit, unit_s in {"days": 86400, "h": 3600, "min": 60}.items():
+        if age_s >= 2 * unit_s:
+            return f"{age_s / unit_s:.0f} {unit}"
+    return f"{age_s:.0f} s"

@@ -1,0 +1,153 @@
+"""The conditions of etcd's members and of their certificates."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from hacore.admin.explain.codes import Condition, WarningCode, format_age
+from hacore.core.evidence.etcd_verdicts import (
+    MemberVerdict,
+    has_leader,
+    has_other_time,
+    is_majority_absent,
+    judge_member,
+)
+from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+
+EXPIRY_WARNING_DAYS = 60
+RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore init --tls --rotate certificates"
+CLOCK_OR_RENEWAL_ADVICE = (
+    f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
+)
+IF_OWN_ETCD = "if hacore has set etcd up"
+_CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
+_MEMBER_TEXTS = {
+    MemberVerdict.UNREACHABLE: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "no TCP connection opens, so its machine is off or cut off",
+        "check its power and the network",
+    ),
+    MemberVerdict.NOT_RUNNING: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "etcd does not run there, or a firewall rejects the connection",
+        "see `systemctl status etcd` there",
+    ),
+    MemberVerdict.NOT_SERVING: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "it accepts connections but does not answer, as when etcd hangs or has had no quorum since its start",
+        "run `hacore doctor` and `journalctl -u etcd` there",
+    ),
+    MemberVerdict.NO_LEADER: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "it runs, but is not part of a majority",
+        "if the other members run, check the network between the members",
+    ),
+    MemberVerdict.LARGE_PACKETS_LOST: (
+        WarningCode.ETCD_PACKETS_LOST,
+        "it runs and answers in small packets, but large packets are lost",
+        "compare the MTU of both machines (`ip link`) with that of the network between them",
+    ),
+    MemberVerdict.CLOCKS_DIFFER: (
+        WarningCode.ETCD_CLOCK_DIFFERS,
+        "it runs, but the date of a certificate is rejected, and {clocks}",
+        _CLOCK_ADVICE,
+    ),
+    MemberVerdict.OUT_OF_DATE_HERE: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but its certificate is not valid by this machine's clock",
+        CLOCK_OR_RENEWAL_ADVICE,
+    ),
+    MemberVerdict.OUT_OF_DATE_THERE: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but this machine's certificate is valid neither there nor here",
+        CLOCK_OR_RENEWAL_ADVICE,
+    ),
+    MemberVerdict.CERTIFICATE_REJECTED: (
+        WarningCode.ETCD_CERTIFICATE_REJECTED,
+        "it runs, but a certificate is rejected",
+        "check the clocks and the certificates: run `timedatectl` and `hacore doctor` on both machines",
+    ),
+    MemberVerdict.UNKNOWN: (
+        WarningCode.ETCD_MEMBER_DOWN,
+        "the cause is unknown",
+        "run `hacore doctor` and `journalctl -u etcd` there",
+    ),
+}
+"""The code, the meaning and the remedy of each verdict."""
+_REPLACEMENTS = {
+    MemberVerdict.UNREACHABLE: "that machine is lost for good, run `hacore join root@ANY-NODE --replace` on a new one",
+    MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore join --replace` there",
+}
+"""Further remedies, each after its condition. They need a quorum."""
+
+
+def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool, nodes: Collection[str] = ()) -> Iterator[Condition]:
+    """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
+    for member in health.members:
+        if member.problem:
+            yield _describe_failing_member(health, member)
+        if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
+            problem = f"etcd's member {member.name} answers, but {_compare_clocks(member)}"
+            yield Condition(WarningCode.ETCD_CLOCK_DIFFERS, member.name, problem, _CLOCK_ADVICE)
+    if is_majority_absent(health):
+        yield _describe_absent_majority(is_pair=is_pair)
+    if len(health.members) == 1 and health.endpoint_count > 1 and len(nodes) > 1:
+        name = health.members[0].name
+        problem = f"{name} is etcd's only voting member, so the store is lost if that machine is"
+        remedy = (
+            f"add members: {IF_OWN_ETCD}, run `hacore join root@{name}` on the other machines, "
+            "with --replace for those that were members"
+        )
+        if is_pair:
+            remedy = (
+                "the other machine rejoins by itself once it runs: see `systemctl status hacore-takeover` there; "
+                f"a new machine needs `hacore join root@{name}`, with --replace if it replaces one"
+            )
+        yield Condition(WarningCode.ETCD_SINGLE_MEMBER, "", problem, remedy)
+
+
+def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Condition:
+    verdict = judge_member(health, member)
+    code, meaning, remedy = _MEMBER_TEXTS[verdict]
+    meaning = meaning.format(clocks=_compare_clocks(member))
+    problem = f"etcd's member {member.name} fails its check from this machine ({member.problem}): {meaning}"
+    working = [other.name for other in health.members if not other.problem]
+    needs_all = health.has_quorum_without(()) and not health.has_quorum_without(working[:1])
+    if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
+        problem += f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
+    if verdict in _REPLACEMENTS and has_leader(health):
+        remedy += f"; {IF_OWN_ETCD} and {_REPLACEMENTS[verdict]}"
+    return Condition(code, member.name, problem, remedy)
+
+
+def _compare_clocks(member: EtcdMemberHealth) -> str:
+    if member.clock_offset_s is None:
+        return "its clock differs from this machine's"
+    direction = "ahead of" if member.clock_offset_s > 0 else "behind"
+    return f"its clock is {format_age(abs(member.clock_offset_s))} {direction} this machine's"
+
+
+def _describe_absent_majority(*, is_pair: bool) -> Condition:
+    problem = "this machine reaches no majority of the etcd members in hacore.toml"
+    restore = "if no member has usable data, run `hacore restore FILE`; see docs/howto/lost-majority.md"
+    if is_pair:
+        remedy = (
+            "a machine of a pair takes over by itself, and `systemctl status hacore-takeover` shows why it waits; "
+            "if the fence device is dead or the survivor has booted alone, switch the other machine off, "
+            f"and only then run `hacore recover` on the survivor; {restore}"
+        )
+    else:
+        remedy = (
+            f"start them, or fix the network; {IF_OWN_ETCD} and the majority is lost for good, switch the other "
+            f"machines off, and only then run `hacore recover` on a surviving machine with a member; {restore}"
+        )
+    return Condition(WarningCode.ETCD_NO_MAJORITY, "", problem, remedy)
+
+
+def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
+    for subject, expiry_s in health.expiry_s.items():
+        left_days = (expiry_s - time_of_day_s) / 86400
+        if left_days < EXPIRY_WARNING_DAYS:
+            name = subject if "/" in subject else f"of etcd's member {subject}"
+            problem = f"the certificate {name} expires in {left_days:.0f} days"
+            yield Condition(WarningCode.CERTIFICATE_EXPIRING, subject, problem, RENEWAL_ADVICE)

@@ -1,0 +1,115 @@
+"""The conditions of nodes, and of their leases."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hacore.admin.explain.cluster_view import (
+    ClusterView,
+    NodeStatus,
+)
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode
+from hacore.core.documents.node_reports import (
+    DISK_REPORT,
+    HANGS_REPORT,
+    SOFTDOG_REPORT,
+    describe_defects,
+)
+from hacore.core.documents.schema import format_memory, settings_of
+from hacore.core.manager.node_lifecycle import advise_refused_machine
+from hacore.core.protocol.tables.service_table import SERVICE
+
+_GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
+"""The states in which a service may run, and is recovered when its node is fenced."""
+
+
+def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
+    for machine in node.refused_machines:
+        problem = f"another machine has tried to run as {name}, and was refused: {machine}"
+        yield Condition(WarningCode.MACHINE_REFUSED, name, problem, advise_refused_machine(name))
+    if node.state == "fence":
+        yield _describe_fencing(view, name, node)
+    elif node.state in OFFLINE_STATES and node.member:
+        remedy = "if it is powered on, run `hacore doctor` there"
+        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is not online", remedy)
+    elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
+        problem = f"{name} is stopping its services for a shutdown, so they may be down"
+        remedy = f"if that does not end, fix the stop that fails, or run `hacore fencing off {name}`"
+        yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
+    if node.member:
+        yield from _check_defects(view, name)
+    if node.state == "maintenance" or node.maintenance_requested:
+        end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
+    yield from _check_watchdog(view, name)
+    yield from _check_pair(view, name)
+    if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
+        declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
+        problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
+        yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore migrate`")
+    for check in node.checks.values():
+        if check.problem and check.state in {"failing", "unknown"}:
+            yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")
+
+
+def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
+    """Yield what keeps a node from working, although it may be online."""
+    if defect := describe_defects(view.snapshot, name):
+        problem = f"{name} cannot run services, because {defect}"
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "run `hacore doctor` there")
+    if not view.is_online(name):
+        return
+    if not defect and (hangs := HANGS_REPORT.read(view.snapshot, name)):
+        problem = f"services on {name} may be down, because {' and '.join(hangs.values())}"
+        remedy = "check its storage"
+        if any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values()):
+            remedy += f"; to recover them elsewhere now, run `hacore fencing off {name}`"
+        yield Condition(WarningCode.NODE_HANGING, name, problem, remedy)
+    if shortage := DISK_REPORT.read(view.snapshot, name):
+        problem = f"starts on {name} may fail, because {shortage}"
+        yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")
+
+
+def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
+    lock = node.lock
+    if not lock.peers or any(map(view.is_online, lock.peers)):
+        problem = f"{name} is being fenced: its services are recovered when its lock has expired"
+        return Condition(WarningCode.NODE_FENCING, name, problem)
+    expiry = f"expires {lock.grace_s:g} s later than usual" if lock.grace_s else "does not expire"
+    if view.is_pair:
+        problem = f"{name} is a node of a pair, so its services are recovered only when it is verified to be off"
+    elif lock.peers == (name,):
+        problem = f"{name} was the last node that ran, so its lock {expiry}"
+    else:
+        problem = f"the lock of {name} {expiry}, because it lists no running node, only {' and '.join(lock.peers)}"
+    remedy = f"switch {' or '.join(lock.peers)} on, or check that {name} is off and run `hacore fencing confirm {name}`"
+    return Condition(WarningCode.NODE_FENCING, name, problem, remedy)
+
+
+def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
+    if view.nodes[name].member and SOFTDOG_REPORT.read(view.snapshot, name):
+        problem = f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs"
+        remedy = "see `hacore watchdog status` there; load the driver or name a device, then `systemctl reload hacore`"
+        yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
+
+
+def _check_pair(view: ClusterView, name: str) -> Iterator[Condition]:
+    if view.is_pair and view.nodes[name].member and not settings_of(view.snapshot).fencing.get(name):
+        problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
+        yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore fencing add --help`")
+
+
+def check_leases(view: ClusterView) -> Iterator[Condition]:
+    if not any(view.extenders.values()):
+        return
+    for node, extenders in view.extenders.items():
+        if extenders:
+            problem = f"{node} cannot renew its lock; {', '.join(extenders)} extend its lease"
+            yield Condition(WarningCode.LEASE_EXTENDED, node, problem)
+        elif node in view.silent_lock_holders:
+            problem = f"the lease of {node} is not extended, so its services may be down"
+            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, f"see `hacore why outage {node}`")
+    if view.is_pair:  # each node extends its own lease
+        return
+    problem = "an extended lease needs every node that was online, so do not stop any"
+    yield Condition(WarningCode.ALL_NODES_NEEDED, "", problem, "check the store: `hacore doctor`")
