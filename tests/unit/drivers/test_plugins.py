@@ -63,11 +63,12 @@ del others["observe_software"]
 Plugin = type("Plugin", (Killable,), others)
 """
 UNINSTALLED = """
+import os
 import sys
 from contextlib import suppress
 from hacore.node.runtime.programs import run_program
 with suppress(SystemExit):  # it ends after its imports: there is no cluster
-    run_program(["-C", "absent", *sys.argv[1:]])
+    run_program(["-C", "absent", *sys.argv[1:], "--init", str(os.getppid())])
 from hacore.services import find_driver
 sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """
