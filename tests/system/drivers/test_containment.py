@@ -163,6 +163,24 @@ def test_declared_mount_that_only_another_namespace_has_fails_the_stop(machine: 
     assert_stops(machine, "proc:it", config)
 
 
+@needs(f"{AGENTS}/heartbeat/Filesystem", "mkfs.ext4", "/dev/loop-control")
+def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machine: SystemdMachine) -> None:
+    """The agent would kill the guest, which still shuts down."""
+    machine.run("sh", "-c", "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mkdir /run/data")
+    machine.write_file("/run/guest", "cd /run/data; while pgrep -x tail; do sleep 0.1; done; sleep 2; touch /run/ended")
+    parameters = {"device": "/run/disk", "directory": "/run/data", "fstype": "ext4", "options": "loop"}
+    config = {
+        "members": ["ocf:disk", "proc:app"],
+        "disk": {"agent": "heartbeat:Filesystem", "parameters": parameters},
+        "app": {"command": "exec tail -f /dev/null"},
+        **HOLDS_GUEST,
+    }
+    machine.call_resource("start", "group:it", config)
+    machine.run("systemd-run", "--unit", "guest", "sh", "/run/guest")
+    machine.call_resource("stop", "group:it", config, 30)
+    machine.run("test", "-e", "/run/ended")
+
+
 @pytest.mark.parametrize("sid", ["unit:it", "unit:it.timer"])
 def test_exec_line_that_calls_an_engine_needs_a_declaration(machine: SystemdMachine, sid: str) -> None:
     def check(*holds: str) -> str:

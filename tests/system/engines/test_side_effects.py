@@ -32,10 +32,10 @@ def test_container_that_survives_its_command_fails_the_stop(
 ) -> None:
     config = {"command": command}
     machine.run_ok("docker rm -f it; ln -sf /usr/bin/docker /run/renamed")
-    machine.call("start", "proc:it", config)
+    assert machine.call_driver("start", "proc:it", config) == "None"
     if is_warned:
         machine.run_ok("until docker top it; do sleep 0.2; done")
-        assert machine.call("list_side_effects", "proc:it", config) == ["container:it"]
+        assert machine.call_driver("list_side_effects", "proc:it", config) == "['container:it']"
     machine.run_ok("until docker top it; do sleep 0.2; done")
     assert not is_contained(machine, "proc:it", config)
     assert "it still holds container:it" in machine.call_driver("stop", "proc:it", {**config, **HOLDS}, 1)
@@ -46,15 +46,15 @@ def test_container_that_survives_its_command_fails_the_stop(
 def test_compose_project_is_one_side_effect_also_while_its_engine_is_down(machine: EngineMachine) -> None:
     machine.write_project("it")
     machine.write_unit("it", ONESHOT, "WorkingDirectory=/srv/it", "ExecStart=docker compose up -d")
-    machine.call("start", "unit:it", {})
+    assert machine.call_driver("start", "unit:it", {}) == "None"
     machine.run_ok("systemctl start it")
-    assert machine.call("list_side_effects", "unit:it", {}) == ["container:it"]
+    assert machine.call_driver("list_side_effects", "unit:it", {}) == "['container:it']"
     machine.run_ok("systemctl stop docker.socket docker")
-    assert machine.call("list_side_effects", "unit:it", {}) == ["container:it"]
+    assert machine.call_driver("list_side_effects", "unit:it", {}) == "['container:it']"
     assert "their engine does not answer" in machine.call_driver("stop", "unit:it", HOLDS, 1)
     machine.run_ok("systemctl start docker; cd /srv/it; docker compose down")
     assert machine.call_driver("stop", "unit:it", HOLDS, 30) == "None"
-    assert machine.call("list_side_effects", "unit:it", {}) == []
+    assert machine.call_driver("list_side_effects", "unit:it", {}) == "[]"
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
@@ -112,7 +112,7 @@ def test_stop_succeeds_once_the_guest_has_ended(machine: EngineMachine) -> None:
     machine.write_unit("vm", ONESHOT, "ExecStart=virsh start guest", "ExecStop=virsh shutdown guest")
     assert machine.call_driver("start", "unit:vm", {}) == "None"
     machine.run_ok("systemctl start vm")
-    assert machine.call("list_side_effects", "unit:vm", {}) == ["guest:guest"]
+    assert machine.call_driver("list_side_effects", "unit:vm", {}) == "['guest:guest']"
     declared = {"holds": ["guest:guest"]}
     assert "it still holds guest:guest" in machine.call_driver("stop", "unit:vm", declared, 3)
     machine.run_ok("virsh destroy guest")
@@ -124,6 +124,6 @@ def test_container_of_an_agent_is_monitored_and_stopped(machine: EngineMachine, 
     config = {"agent": f"heartbeat:{engine}", "parameters": {"image": IMAGE, "run_cmd": "work box"}}
     assert machine.call_driver("start", "ocf:box", config) == "None"
     assert machine.call_driver("probe", "ocf:box", config) == "True"
-    assert machine.call("list_side_effects", "ocf:box", config) == []
+    assert machine.call_driver("list_side_effects", "ocf:box", config) == "[]"
     assert machine.call_driver("stop", "ocf:box", config, None) == "None"
     assert machine.call_driver("probe", "ocf:box", config) == "False"
