@@ -68,7 +68,10 @@ class WorkerNode:
         assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
         (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
         self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
-        assert outcome == Outcome("request_id", SID, outcome.code, started="validate-all" in self.agent_calls())
+        has_started = "validate-all" in self.agent_calls()
+        assert outcome.side_effects in (None, ())
+        expected = Outcome("request_id", SID, outcome.code, started=has_started, side_effects=outcome.side_effects)
+        assert outcome == expected
         return outcome.code
 
     def run_address_job(self, state: str, ip: str, **more: Any) -> str:
