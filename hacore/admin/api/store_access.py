@@ -75,25 +75,26 @@ def read_unchecked(store: Store) -> Snapshot:
     return answer
 
 
-def update(
-    store: Store, key: str, change: Callable[[Snapshot], A], depends_on: tuple[str, ...] = (), *, dry_run: bool = False
-) -> A:
+def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: tuple[str, ...] = ()) -> A:
     """Replace one document with the result of ``change``, which gets all documents, and return the new one.
 
     The transaction fails if the document or one in ``depends_on`` has changed since it was read; then ``change`` is
-    called again with the new documents. If ``change`` raises an exception, or with ``dry_run``, nothing is written.
+    called again with the new documents. If ``change`` raises an exception, nothing is written.
     Invalid parts of the document are not shown to ``change``, and remain as they are.
 
     Raises StoreError, whose message states whether the document may have been changed, and ArgumentError for a value
     that cannot be stored.
     """
-    return update_all(store, lambda seen: {key: change(seen)}, depends_on, dry_run=dry_run)[key]
+    return update_all(store, lambda seen: {key: change(seen)}, depends_on)[key]
 
 
 def update_all(
     store: Store, change: Callable[[Snapshot], Mapping[str, A]], depends_on: tuple[str, ...], *, dry_run: bool = False
 ) -> Mapping[str, A]:
-    """Do the same as :func:`update` for several documents, in one transaction. ``change`` returns them by key."""
+    """Do the same as :func:`update` for several documents, in one transaction. ``change`` returns them by key.
+
+    With ``dry_run``, nothing is written.
+    """
     for _ in range(MAX_ATTEMPTS):
         seen = read_unchecked(store)
         valid = leave_out_invalid(seen)

@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 ERASE_LINE = "\r\033[K"
 
 
-def format_columns(rows: Iterable[Sequence[object]], gap: str = "  ") -> list[str]:
+def format_columns(rows: Iterable[Sequence[object]]) -> list[str]:
     """Format rows as lines, each column as wide as its widest cell, except the last cell of a row."""
     cells = [[" ".join(str(cell).split()) for cell in row] for row in rows]
     widths: dict[int, int] = {}
     for row in cells:
         for column, cell in enumerate(row[:-1]):
             widths[column] = max(widths.get(column, 0), len(cell))
-    return [gap.join(cell.ljust(widths.get(column, 0)) for column, cell in enumerate(row)).rstrip() for row in cells]
+    return ["  ".join(cell.ljust(widths.get(column, 0)) for column, cell in enumerate(row)).rstrip() for row in cells]
 
 
 def format_value(value: Any) -> str:

@@ -46,7 +46,6 @@ from hacore.core.manager.placement.filters import (
     APART,
     MOVE_FILTERS,
     NODE_CHECK,
-    REPLICA,
     ROOM,
     STRICT_RULE,
     NodeFilter,
@@ -169,8 +168,6 @@ class Plan:
     """What the documents do not show: that the store needs the node."""
     shortages: Mapping[str, str] = field(default_factory=dict)
     """By service: how much memory it would lack at the end."""
-    failed_checks: Mapping[str, str] = field(default_factory=dict)
-    """By unplaced service: the node checks that do not pass on the remaining nodes."""
     doubtful_starts: Mapping[str, str] = field(default_factory=dict)
     """By service: what its new node has reported to lack."""
     reasons: Mapping[str, str] = field(default_factory=dict)
@@ -238,7 +235,6 @@ def plan(
         shortages=_select_reasons(blocked, ROOM),
         waiting=dict(sorted(_find_waiting(after).items() - _find_waiting(before).items())),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
-        failed_checks=_select_reasons(homeless, REPLICA, NODE_CHECK),
         reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
         doubtful_starts={
             sid: describe_doubtful_start(node, lack)

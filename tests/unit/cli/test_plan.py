@@ -84,6 +84,6 @@ def test_both_an_outdated_replica_and_a_failed_check_are_named(cluster: FakeClus
     cluster.put(f"replica/record/{sid}", {"current": ["node1", "node3"]})
     for node, state in zip(nodes, ("passing", "passing", "failing"), strict=True):
         cluster.put(f"checks/{node}", {"uplink": {"state": state, "reason": "exit code 1"}})
-    reasons = json.loads(cluster.run("plan", "node-down", "node1", "--json").stdout)["failed_checks"][sid]
+    reasons = json.loads(cluster.run("plan", "node-down", "node1", "--json").stdout)["reasons"][sid]
     assert "replica" in reasons
     assert "uplink" in reasons
