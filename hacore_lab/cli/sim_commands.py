@@ -41,10 +41,7 @@ be true, services must run if they could, and no running service may be stopped 
 Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats and
 renewals change, is skipped; the last line reports how much.
 
---around ROW targets the faults at one row of the tables. It first finds seeds in which a daemon takes the row, or all
-but one part of its guard hold. Each run then repeats one of these seeds with additional faults around that step;
---minutes has no effect. --tables FILE runs modified tables, and reports for each failure whether hacore's own tables
-fail, too.
+--tables FILE runs modified tables, and reports for each failure whether hacore's own tables fail, too.
 
 A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of faults
 that reproduces the failure.
@@ -57,7 +54,7 @@ Examples:
   hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
   hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
   hacore sim faults --seeds 50 --kind all                      also faults that last for ever, rules and checks
-  hacore sim faults --seeds 100 --around lrm.lost.quit --tables mine.json        test a changed row
+  hacore sim faults --seeds 100 --tables mine.json             test a changed row
 
 \b
 Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
@@ -75,7 +72,6 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
 )
 @click.option("--pair", is_flag=True, help="Simulate two machines without a witness, which take over the store.")
 @click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
-@click.option("--around", metavar="ROW", help="Target the faults at this row.")
 @tables_option("--tables", help="Run the tables in this file.")
 @click.option("--shrink", is_flag=True, help="Reduce the first failing seed to a minimal set of faults.")
 @trace_option
@@ -84,7 +80,6 @@ def faults(
     *,
     seeds: int,
     seed: int,
-    around: str | None,
     tables: Path | None,
     shrink: bool,
     trace: Path | None,
@@ -95,17 +90,13 @@ def faults(
     from model_check.background import background_pool
     from model_check.checks.table_loader import load_tables
 
-    if around and options["kinds"]:
-        raise click.UsageError("--around and --kind exclude each other")
     options["nodes"] = 2 if options["pair"] else options["nodes"]
-    report = {"first_seed": seed, "seeds": seeds, "around": around, **options, "tables": str(tables or "")}
+    report = {"first_seed": seed, "seeds": seeds, **options, "tables": str(tables or "")}
     numbers = range(seed, seed + seeds)
     own_tables = partial(load_tables, tables) if tables else None
     campaign = Campaign(**options, load_tables=own_tables, trace=trace)
     if campaign.kinds:
         campaign.check_kinds()
-    if around:
-        campaign.aim_at(around)
     if not as_json:
         click.echo("\n".join(campaign.describe(numbers, str(tables or "hacore"))))
     results = []
@@ -113,7 +104,7 @@ def faults(
         for result in campaign.run(numbers, pool):
             results.append(result)
             if result.kind and not as_json:
-                print_above_bar(f"{campaign.unit} {result.seed}: {result.kind}: {result.text}")
+                print_above_bar(f"seed {result.seed}: {result.kind}: {result.text}")
             advance(f"{len(results)} of {seeds}")
     failed = sorted((result for result in results if result.kind), key=lambda result: result.seed)
     hours = sum(result.simulated_s for result in results) / 3600
@@ -130,9 +121,7 @@ def faults(
             click.echo(failed[0].log)
         rate = f"{hours / cpu_hours:.0f} cluster-hours per CPU hour" if cpu_hours else ""
         idle = f"{idle_hours:.2f} of them idle and skipped"
-        click.echo(
-            f"{len(failed)} of {seeds} {campaign.unit}s failed; {hours:.2f} cluster-hours simulated, {idle}; {rate}"
-        )
+        click.echo(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}; {rate}")
     failed_kinds = {result.kind for result in failed}
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 

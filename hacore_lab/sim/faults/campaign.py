@@ -7,17 +7,16 @@ import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, as_completed
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hacore.core.errors import ArgumentError, NotFoundError
+from hacore.core.errors import ArgumentError
 from hacore.core.protocol import properties
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.faults import fault_injection as rates
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
-from hacore_lab.sim.faults.targeted_faults import MAX_SEEDS_SCANNED, TargetPoint, find_targets, make_targeted_run
 from hacore_lab.sim.pair_simulator import PairSimulator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
@@ -119,8 +118,6 @@ class Campaign:
     kinds: Sequence[str] = ()
     """The kinds of faults to inject; by default each fault phase draws some."""
     pair: bool = False
-    around: str = ""
-    targets: list[list[TargetPoint]] = field(default_factory=list)
 
     def check_kinds(self) -> None:
         """Raise ArgumentError if a kind of fault is unknown."""
@@ -128,29 +125,9 @@ class Campaign:
         if unknown := [kind for kind in self.kinds if kind not in known]:
             raise ArgumentError(f"unknown kind of fault '{unknown[0]}' (known: {', '.join(sorted(known))})")
 
-    @property
-    def unit(self) -> str:
-        return "run" if self.around else "seed"
-
-    def aim_at(self, row: str) -> None:
-        """Target the faults at a row. Raises ArgumentError if it is unknown, NotFoundError if no seed reaches it."""
-        placement = assign_round_robin(self.services, self.nodes)
-        try:
-            self.around, self.targets = row, find_targets(row, placement, **self._load_options())
-        except LookupError as unknown:
-            raise ArgumentError(unknown.args[0]) from None
-        if not self.targets:
-            raise NotFoundError(f"{row} is not reached in any of the first {MAX_SEEDS_SCANNED} seeds")
-
     def describe(self, seeds: range, tables_name: str) -> list[str]:
-        """Return lines with the size of the clusters, and the targets or the rates of faults."""
+        """Return lines with the size of the clusters, and the rates of faults."""
         size, tables = f"{self.nodes} nodes, {self.services} services", f"with the tables of {tables_name}"
-        if self.around:
-            reached = _join(sorted({points[0].seed for points in self.targets}))
-            return [
-                f"around {self.around}: {size}, {tables}",
-                f"  reached in the seeds {reached}; each is repeated with different faults around it",
-            ]
         return [
             f"seeds {seeds[0]} to {seeds[-1]}: {size}, {self.minutes:g} min each, {tables}",
             f"  faults for {rates.FAULT_PHASE_S:g} s, then up to {rates.MAX_IDLE_S:g} s without; each time with one of",
@@ -177,19 +154,14 @@ class Campaign:
         assert found, "the seed determines the run"
         minimal, runs = shrink(partial(self._make_run, seed), found)
         size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
-        return [f"{self.unit} {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
-
-    def _load_options(self) -> dict[str, Any]:
-        return {"nodes": self.nodes, "make_simulator": PairSimulator if self.pair else Simulator}
+        return [f"seed {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
     def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
         placement = assign_round_robin(self.services, self.nodes)
-        options = {"keep": keep, **self._load_options()}
+        options: dict[str, Any] = {"nodes": self.nodes, "make_simulator": PairSimulator if self.pair else Simulator}
         if self.load_tables:
             options["tables"] = self.load_tables()
-        if self.around:
-            return make_targeted_run(self.targets, seed, placement, **options)
-        return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, **options)
+        return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time

@@ -19,7 +19,7 @@ from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.simulated_host import SimulatedDriver
-from hacore_lab.sim.state_checker import InvariantChecker
+from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 
 

@@ -12,14 +12,13 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore_lab.sim.faults import targeted_faults
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
-from hacore_lab.sim.faults.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.required import REQUIRED_KILLS
-from tests.simulation.daemons import outage_scenarios, rare_interleavings
+from tests.simulation.daemons import outage_scenarios, rare_interleavings, targeted_faults
 from tests.simulation.daemons.common_scenarios import COMMON_SCENARIOS
+from tests.simulation.daemons.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests, untraced
 

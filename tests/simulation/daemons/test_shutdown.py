@@ -12,7 +12,7 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import EmitEvent, Request, Start, Stop
 from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.state_checker import InvariantChecker
+from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 

@@ -14,7 +14,6 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.cli import sim_commands
 from hacore_lab.sim import scenario_runner
-from hacore_lab.sim.faults import targeted_faults
 from hacore_lab.sim.faults.fault_injection import FaultInjector
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
@@ -200,19 +199,17 @@ lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confir
 """
 
 
-def test_targeted_faults_find_a_changed_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_faults_find_a_changed_row(tmp_path: Path) -> None:
     """An LRM that takes any answer as a success prevents a watchdog reset while its lock expires."""
-    monkeypatch.setattr(targeted_faults, "MAX_TARGET_SEEDS", 1)
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
-    args = ("faults", "--nodes", 2, "--services", 2, "--around", "lrm.active.confirmed", "--tables", path)
-    result = run(*args, "--seed", 1)
+    args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
+    result = run(*args, "--seed", 2)
     assert result.exit_code == 12
-    assert "run 1: safety: ResetBeforeTakeover: " in result.stdout
+    assert "seed 2: safety: FenceBeforeRecover: " in result.stdout
     assert "hacore's own tables pass the same run" in result.stdout
     path.write_text("lrm = 1")
     assert "contains no tables" in run(*args).stderr
-    assert "there is no row 'lrm.none'" in run("faults", "--around", "lrm.none").stderr
 
 
 def test_most_severe_failure_determines_the_exit_code() -> None:

@@ -22,7 +22,7 @@ from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import MEAN_FAULT_INTERVALS_S, SERVICES, FaultInjector, FaultRun
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.state_checker import InvariantChecker
+from tests.simulation.daemons.invariant_checker import InvariantChecker
 
 TARGETED_FAULT_KINDS = (
     "hold",
