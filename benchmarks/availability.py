@@ -2,7 +2,7 @@
 
 Three nodes run two services each, on machines that take 120 s to boot. Each run has one fault, and is observed for ten
 minutes from the beginning of the fault. The profile ``pve`` gets the same faults: the tables of Proxmox VE HA, with its
-timeouts. All services are declared safe to kill, so that an isolated node of hacore stays up.
+timeouts. hacore has its default fencing, so an isolated node is reset in both profiles.
 
 A service is down while it should run, and runs on no node, hangs, or its node has lost its gateway. It is "never back"
 if it has been down for the last minute of a run or longer. Downtime (the sum over all services), resets and services

@@ -108,7 +108,7 @@ def check_leases(view: ClusterView) -> Iterator[Condition]:
             yield Condition(WarningCode.LEASE_EXTENDED, node, problem)
         elif node in view.silent_lock_holders:
             problem = f"the lease of {node} is not extended, so its services may be down"
-            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, f"see `hacore why outage {node}`")
+            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, "run `journalctl -u hacore` there")
     if view.is_pair:  # each node extends its own lease
         return
     problem = "an extended lease needs every node that was online, so do not stop any"

@@ -304,7 +304,8 @@ class PairLab(Lab):
 
 def _copy_software(directory: Path) -> None:
     """Collect hacore and its libraries, compiled, because the servers cannot write there."""
-    shutil.copytree(ROOT / "hacore", directory / "hacore")
+    for package in ("hacore", "hacore_lab"):  # tests call the driver through the second
+        shutil.copytree(ROOT / package, directory / package)
     shutil.copytree(ROOT / "packaging/systemd", directory / "units")
     write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
     for name in (*PACKAGES, "tomli_w", "cryptography"):
