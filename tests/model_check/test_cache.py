@@ -49,6 +49,7 @@ def run_lint(*options: object) -> tuple[int, bool]:
     return answer.exit_code, check["is_cached"]
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("small_lint")
 def test_second_run_is_cached_and_says_so() -> None:
     assert [run_lint("--no-cache"), run_lint(), run_lint(), run_lint("--no-cache")] == [
@@ -62,6 +63,7 @@ def test_second_run_is_cached_and_says_so() -> None:
     assert run_lint() == (0, False)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("small_lint")
 def test_changed_file_of_tables_is_checked_again_and_its_failure_is_not_cached(tmp_path: Path) -> None:
     file, exported = tmp_path / "mine.json", json.loads(json.dumps(export(copy_table.COPY)))

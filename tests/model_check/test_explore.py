@@ -158,6 +158,7 @@ def test_number_of_states_of_a_larger_cluster(engine: str) -> None:
     assert (exploration.distinct, exploration.generated, exploration.depth) == (1_806_798, 14_276_817, 36)
 
 
+@pytest.mark.thorough
 @ENGINES
 def test_counterexample_can_be_replayed(engine: str, unsound: GroundModel) -> None:
     begins = initial_states(UNSOUND, unsound)
@@ -266,6 +267,7 @@ def test_model_without_steps_can_be_explored(engine: str) -> None:
     assert (exploration.distinct, exploration.depth, exploration.fired) == (1, 1, ())
 
 
+@pytest.mark.thorough
 @ENGINES
 def test_progress_is_reported(engine: str, sound: GroundModel, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(c_engine, "PROGRESS_INTERVAL_S", 0.001)

@@ -99,6 +99,7 @@ def test_stuck_crm_violates_master_emerges() -> None:
     assert (check.verdict, check.figures["breaks"]) == (Verdict.PASSED, "MasterEmerges")
 
 
+@pytest.mark.thorough
 def test_needless_assumption_is_reported() -> None:
     check = check_assumption_needed(
         MissingAssumption("nothing", "All that is needed is there.", MASTER_EMERGES, "time")

@@ -145,6 +145,7 @@ def test_long_timeout_too_near_a_deadline_is_found(table: Table, config: Multipl
     assert [violation.property for violation in check.violations] == ["ResetInTime"]
 
 
+@pytest.mark.thorough
 def test_violation_comes_with_a_counterexample() -> None:
     table, _ = WEAKENED_TABLES["feeds without a look at the deadlines"]
     check = explore_watchdog_mux({TABLE.name: table})

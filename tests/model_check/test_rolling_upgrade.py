@@ -137,6 +137,7 @@ def test_orphaned_worker_may_have_either_version() -> None:
     assert acting_version(step, {"n": 1}, {"orphaned[1]": True}) == ""
 
 
+@pytest.mark.thorough
 def test_versions_are_tracked_only_for_daemons_that_differ() -> None:
     def changed(old: Mapping[str, Table]) -> set[str]:
         actions = mixed_version_model(UPDATE, old, TABLES).actions

@@ -194,6 +194,7 @@ def test_example_uses_default_durations_and_earliest_steps() -> None:
     assert "lock_ttl_s = 9.11:" in render(found)
 
 
+@pytest.mark.thorough
 def test_impossible_run_has_no_example() -> None:
     found = explain(WEAKENED_BY_NAME["master.token"])
     assert found.example is None

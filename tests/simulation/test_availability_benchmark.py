@@ -52,6 +52,7 @@ def test_both_services_of_a_node_without_power_fail_over(monkeypatch: pytest.Mon
     assert hacore.never_back == pve.never_back == 0
 
 
+@pytest.mark.thorough
 def test_reset_machine_needs_its_time_to_boot() -> None:
     """With a store that is away for longer than Proxmox VE HA's watchdog allows, all three nodes are reset."""
     result = measure_run("store-60", 0, "pve")

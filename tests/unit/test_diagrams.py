@@ -145,6 +145,7 @@ def test_every_row_is_in_a_picture_and_on_the_page(table: Table) -> None:
     assert [word.name for word in words if word.sentence not in page] == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("table", [ROOM, *TABLES.values()], ids=["room", *TABLES])
 def test_change_of_a_row_changes_a_picture(table: Table) -> None:
     table = replace(table, states=(*table.states, State("elsewhere", "Elsewhere.", final=True)))

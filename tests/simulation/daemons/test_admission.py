@@ -151,6 +151,7 @@ def write_at_random(seed: int) -> None:
         cluster.sim.run(random.expovariate(0.5))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 60))])
 def test_random_writes_during_faults(seed: int) -> None:
     write_at_random(seed)

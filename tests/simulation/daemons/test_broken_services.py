@@ -77,6 +77,7 @@ def test_group_stays_while_one_member_cannot_be_stopped() -> None:
     cluster.wait_until(cluster.sim.timing.max_start_pause_s + 10, lambda: cluster.operator.is_running(GROUP))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("sid", [GROUP, "vm:1"])
 def test_service_that_probes_miss_is_not_moved(sid: str) -> None:
     cluster = SimulatedCluster(sid)

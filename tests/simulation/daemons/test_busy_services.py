@@ -65,6 +65,7 @@ def test_guest_that_its_backup_stops_has_not_crashed() -> None:
     assert (service.exits, service.busy, cluster.list_codes()) == (0, None, [])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("command", "nodes"),
     [("crm n1 enable-node-maintenance", ["n2"]), ("service {} relocate n3", ["n3"]), ("service {} stopped", [])],
@@ -195,6 +196,7 @@ def begin_upgrade(sid: str) -> GuestCluster:
     return cluster
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("sid", ["ct:1", "group:1"])
 def test_service_is_shown_as_down_during_its_upgrade_and_then_started_without_a_failure(sid: str) -> None:
     cluster = begin_upgrade(sid)

@@ -48,6 +48,7 @@ REBOOTS: dict[str, Callable[[SimulatedCluster], None]] = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("silence", SILENCES)
 def test_clone_of_a_silent_node_is_refused(silence: str) -> None:
     cluster = SimulatedCluster()
@@ -59,6 +60,7 @@ def test_clone_of_a_silent_node_is_refused(silence: str) -> None:
     assert find_refused_machines(sim.store.read(("",)), "n1", sim.now + 3600) == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("reboot", REBOOTS)
 def test_rebooted_machine_rejoins_and_its_clone_does_not(reboot: str) -> None:
     """The clones have the hardware ids of their originals, but have seen these run."""

@@ -84,6 +84,7 @@ def restart_and_replace_master(chain: Chain) -> None:
     chain.wait_until(60, lambda: chain.operator.find_master() != master)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "change", [stop_and_start, shut_down_and_resume, relocate, restart, restart_and_replace_master]
 )
@@ -121,6 +122,7 @@ def reboot_node(chain: Chain) -> None:
     chain.sim.shut_down("n2", "reboot")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fault", [Chain.crash, crash_without_store, crash_while_disarmed, lose_node, reboot_node])
 def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None]) -> None:
     chain = Chain()
@@ -227,6 +229,7 @@ def test_checker_finds_a_needless_restart(monkeypatch: pytest.MonkeyPatch) -> No
         Chain().give(f"migrate {DB} n3")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("crash_limit", "crashes"), [(1, 1), (0, 3), (4, 4)])
 def test_service_leaves_its_node_at_its_own_crash_limit(crash_limit: int, crashes: int) -> None:
     cluster = CheckedCluster(APP)

@@ -43,6 +43,7 @@ def cluster() -> GroupCluster:
     return GroupCluster()
 
 
+@pytest.mark.thorough
 def test_optional_member_is_retried_with_growing_pauses(cluster: GroupCluster) -> None:
     cluster.change(GROUP, optional_members=["disk"])
     cluster.sim.services.failing_parts.add((GROUP, DISK))
@@ -55,6 +56,7 @@ def test_optional_member_is_retried_with_growing_pauses(cluster: GroupCluster) -
     assert [member.exits for member in cluster.show(GROUP).members] == [0, 1, 0]
 
 
+@pytest.mark.thorough
 def test_health_of_an_optional_member_neither_delays_nor_stops_the_others(cluster: GroupCluster) -> None:
     cluster.change(GROUP, optional_members=["disk"], member_health={"disk": PATIENT_CHECK})
     cluster.sim.services.never_healthy.add(("n3", f"{GROUP}/{DISK}"))
@@ -84,6 +86,7 @@ def test_stop_of_a_member_survives_a_killed_lrm_and_a_failover(cluster: GroupClu
     assert (cluster.count("start"), cluster.list_events("member_failed")) == ([1, 1, 1], [])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("optional", [[], ["server"]])
 def test_released_member_starts_at_once_and_is_not_shown_earlier(cluster: GroupCluster, optional: list[str]) -> None:
     cluster.change(GROUP, optional_members=optional, stopped_members=["server"])
@@ -103,6 +106,7 @@ def test_restart_of_a_group_with_a_released_member_is_no_exit(cluster: GroupClus
     assert cluster.list_events("service_exited", "service_crash_looping") == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("optional", "restarts"), [([], [0, 1, 1]), (["disk"], [0, 1, 0])])
 def test_member_is_restarted_once(cluster: GroupCluster, optional: list[str], restarts: list[int]) -> None:
     cluster.change(GROUP, optional_members=optional, member_restarts={"disk": 1})
@@ -125,12 +129,14 @@ def test_dependent_restarts_only_with_a_required_member(cluster: GroupCluster, m
     assert cluster.sim.services.driver_calls["start", "n1", SID, SID] == restarts
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
 def test_members_among_other_faults(seed: int) -> None:
     others = ("hung", "health", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "outage", "upgrade")
     FaultRun(seed, {"ct:1": "n1"}, fault_kinds=(*KINDS, *KINDS, *others)).run()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["optional", "member_stop"])
 def test_campaign_notices_nodes_that_ignore_the_settings(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jobs, "assign_roles", lambda *_: PartRoles())

@@ -184,6 +184,7 @@ def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
     assert cluster.list_events("member_failed") == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
 def test_hung_services_recover_among_other_faults(seed: int) -> None:
     kinds = ("hung", "hung", "hung", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "disarm")

@@ -42,6 +42,7 @@ def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -
         migrate_to_n2()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
 def test_guests_are_released_whenever_hacore_moves_them(seed: int) -> None:
     FaultRun(seed, {SID: "n1", "guest:2": "n2"}).run()

@@ -278,6 +278,7 @@ def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version
     assert cluster.sim.store[STATUS].revision == revision
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("key", [STATUS, RESOURCES])
 def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str) -> None:
     cluster = InvalidDocumentCluster()
@@ -293,6 +294,7 @@ def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str)
     assert name not in cluster.operator.find_nodes("ct:3")
 
 
+@pytest.mark.thorough
 def test_missed_renewal_kills_nothing_while_a_required_document_is_invalid() -> None:
     cluster = InvalidDocumentCluster()
     sim, resources = cluster.sim, cluster.sim.store[RESOURCES].value

@@ -81,6 +81,7 @@ def reboot_without_watchdog(cluster: CheckedCluster) -> None:
     cluster.sim.shut_down("n1", "reboot")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fault", [cut_all_power_and_lose_watchdog, reboot_without_watchdog])
 def test_node_without_a_watchdog_loses_its_services(fault: Callable[[CheckedCluster], None]) -> None:
     cluster = CheckedCluster()
@@ -103,6 +104,7 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
     assert cluster.list_warnings("n1") == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["power", "reboot"])
 def test_node_whose_lrm_does_not_start_loses_its_services_until_it_is_repaired(how: str) -> None:
     cluster = CheckedCluster()
@@ -133,6 +135,7 @@ def count_resets(cluster: CheckedCluster) -> int:
     return sum(node.boot_number - 1 for node in cluster.sim.nodes.values())
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("subject", "warnings"), [(STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
 def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: str, warnings: list[WarningCode]) -> None:
     cluster = hang(subject, "n1")
@@ -142,6 +145,7 @@ def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: st
     assert (count_resets(cluster), cluster.list_warnings("n1")) == (1, warnings)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("nodes", "limit_s"), [(["n1", "n2", "n3"], 10.0), (["n1"], 0.0)])
 def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: list[str], limit_s: float) -> None:
     cluster = hang(STATE_DISK, *nodes, limit_s=limit_s)
@@ -152,6 +156,7 @@ def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: 
     assert cluster.list_warnings("n1") == []
 
 
+@pytest.mark.thorough
 def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
     cluster = hang(APP, "n1")
     cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
@@ -159,6 +164,7 @@ def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
     assert (cluster.is_running_elsewhere(APP, "n1"), count_resets(cluster)) == (True, 1)
 
 
+@pytest.mark.thorough
 def test_hang_does_not_count_while_the_store_hangs_too() -> None:
     cluster = hang(STATE_DISK, "n1")
     for is_failing, duration_s in ((True, 30), (False, 3)):
@@ -169,6 +175,7 @@ def test_hang_does_not_count_while_the_store_hangs_too() -> None:
     cluster.assert_never(20, lambda: not cluster.operator.is_running(*SIDS))
 
 
+@pytest.mark.thorough
 def test_service_that_hangs_everywhere_has_only_one_node_reset() -> None:
     cluster = hang(APP, "n1", "n2", "n3")
     cluster.settle()
@@ -176,6 +183,7 @@ def test_service_that_hangs_everywhere_has_only_one_node_reset() -> None:
     assert cluster.list_warnings(cluster.operator.resources[APP].node) == [WarningCode.NODE_HANGING]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("mode", "is_stuck"), [("freeze", False), ("freeze", True), ("ignore", False)])
 def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: str, is_stuck: bool) -> None:
     cluster = CheckedCluster()
@@ -199,18 +207,21 @@ def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
     assert (cluster.operator.find_nodes(OTHER), cluster.list_warnings(OTHER)) == ([], [WarningCode.SERVICE_FROZEN])
 
 
+@pytest.mark.thorough
 def test_jobs_that_hang_on_several_nodes_reset_none() -> None:
     cluster = hang(APP, "n1")
     cluster.sim.nodes["n2"].hanging.add(DB)
     cluster.assert_never(30, lambda: count_resets(cluster) > 0)
 
 
+@pytest.mark.thorough
 def test_hang_of_a_service_that_should_not_run_resets_no_node() -> None:
     cluster = hang(APP, "n1")
     cluster.operator.request(APP, "disabled")
     cluster.assert_never(30, lambda: count_resets(cluster) > 0)
 
 
+@pytest.mark.thorough
 def test_unchanged_result_is_reported_again_after_a_registration() -> None:
     cluster = CheckedCluster()
     cluster.sim.run(3)
@@ -227,6 +238,7 @@ def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown",
     cluster.wait_until(10, lambda: not cluster.operator.find_nodes(sid))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("how", "sid"), [("shutdown", APP), ("reboot", "vm:1")])
 def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: str) -> None:
     cluster = CheckedCluster(sid)
@@ -238,6 +250,7 @@ def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: s
     cluster.wait_until(LIMIT_S, lambda: not cluster.sim.nodes["n1"].powered)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("how", "has_moved"), [("shutdown", True), ("reboot", False)])
 def test_slow_stop_delays_no_failover_and_causes_none(how: str, has_moved: bool) -> None:
     cluster = CheckedCluster()
@@ -262,6 +275,7 @@ def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
     cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n2"])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["shutdown", "reboot"])
 def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: str) -> None:
     cluster = CheckedCluster()
@@ -273,6 +287,7 @@ def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: st
     cluster.assert_never(60, lambda: not cluster.operator.is_running(APP))
 
 
+@pytest.mark.thorough
 def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -> None:
     cluster = CheckedCluster()
     cluster.operator.configure("ct:pinned", Resource("n1"))
@@ -285,6 +300,7 @@ def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -
     assert cluster.is_running_elsewhere("ct:pinned", "n1")
 
 
+@pytest.mark.thorough
 def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster, "reboot")
@@ -315,6 +331,7 @@ def test_service_that_was_stopped_for_a_shutdown_is_not_shown_as_running() -> No
     assert cluster.list_warnings("n1") == [WarningCode.NODE_SHUTTING_DOWN]
 
 
+@pytest.mark.thorough
 def test_node_that_is_off_in_maintenance_is_offline_and_keeps_its_stopped_services() -> None:
     cluster = CheckedCluster()
     cluster.give(f"stop {OTHER} 5")
@@ -356,6 +373,7 @@ def test_boot_ends_no_maintenance() -> None:
     reboot_in_maintenance(CheckedCluster())
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("mode", "state"), [("freeze", "started"), ("ignore", "freeze")])
 def test_stopped_service_of_a_lost_node_is_frozen_only_if_it_may_be_started_by_hand(mode: str, state: str) -> None:
     cluster = CheckedCluster()
@@ -411,6 +429,7 @@ def test_last_room_goes_to_the_service_that_must_start_first(priority: int) -> N
     cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(DB) == ["n2"])
 
 
+@pytest.mark.thorough
 def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
     cluster = SimulatedCluster("group:1")
     cluster.sim.services.stuck.add("group:1")
@@ -508,6 +527,7 @@ def test_new_service_does_not_delay_a_reboot() -> None:
     cluster.wait_until(30, lambda: cluster.operator.is_running(APP, "ct:new"))
 
 
+@pytest.mark.thorough
 def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
     cluster = CheckedCluster()
     cluster.set_rules(pin=NodeAffinity([OTHER], {"n3": 1}, strict=True))
@@ -528,6 +548,7 @@ def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
     cluster.assert_never(5, lambda: not cluster.operator.is_running(APP))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["shutdown", "reboot"])
 @pytest.mark.parametrize("fence_if_stuck", [True, False])
 def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, fence_if_stuck: bool) -> None:

@@ -246,6 +246,7 @@ def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     cluster.wait_for(APP, "n3")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cause", [prefer_n2, lambda cluster: cluster.operator.give_command(DRAIN)])
 def test_move_waits_while_an_upgrade_keeps_an_earlier_service_down(cause: Callable[[MovingCluster], None]) -> None:
     cluster = MovingCluster(APP, DB)

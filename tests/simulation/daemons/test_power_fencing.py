@@ -74,6 +74,7 @@ def test_working_device_shortens_the_failover(seed: int) -> None:
     assert nodes_in_events(cluster, "powered_off") == [name]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("behaviour", ["fails", "hangs"])
 @pytest.mark.parametrize(("seed", "is_stuck"), [(0, False), (1, True)])
 def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is_stuck: bool) -> None:
@@ -85,6 +86,7 @@ def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is
     assert len(nodes_in_events(cluster, "power_off_asked")) == 1, "once is enough, its lock standing still"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("behaviours", [(), ("works",)])
 def test_healthy_node_is_fenced_by_command(behaviours: tuple[str, ...]) -> None:
     """Devices switch the node off. Without devices its watchdog resets it, and it boots again."""

@@ -41,6 +41,7 @@ def test_services_wait_for_a_node_that_returns_in_time() -> None:
     assert cluster.operator.find_nodes(sid) == [name]
 
 
+@pytest.mark.thorough
 def test_node_that_returns_late_does_not_start_its_services_again() -> None:
     """The simulator checks that no service runs on two nodes."""
     cluster, *_ = reboot_node(returns_after_s=TIMING.reboot_s)

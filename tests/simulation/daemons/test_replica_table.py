@@ -119,6 +119,7 @@ def test_promotion_of_an_outdated_replica_loses_writes() -> None:
         cluster.sim.run(FAILOVER_S)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 100))])
 def test_random_faults_lose_no_write(seed: int) -> None:
     others = ("cut", "quota", "lost_answers", "power", "kill", "pause", "relocate", "maintenance")

@@ -91,6 +91,7 @@ def test_service_whose_data_cannot_move_is_rarely_stopped_for_a_drain() -> None:
     assert cluster.list_nodes(Migrate, sid) == ["n2", "n3", "n2"]
 
 
+@pytest.mark.thorough
 def test_failback_backs_off() -> None:
     cluster = ObservedCluster("vm:1")
     cluster.sim.services.stuck.add("vm:1")
@@ -123,6 +124,7 @@ def test_live_move_ends_if_its_target_fails_before_it_guards() -> None:
     assert cluster.list_nodes(Migrate, "vm:1") == ["n3"]
 
 
+@pytest.mark.thorough
 def test_cleanup_backs_off() -> None:
     cluster = ObservedCluster(APP)
     cluster.sim.services.hidden.add(APP)

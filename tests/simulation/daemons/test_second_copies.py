@@ -70,6 +70,7 @@ def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
     assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
 
 
+@pytest.mark.thorough
 def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
     cluster.copies.add(SID)
     cluster.sim.services.stuck.add(SID)

@@ -350,6 +350,7 @@ def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm]
         pause_former_master(row, crm=crm)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(0, 5, 2))
 def test_deadline_counts_from_when_the_renewal_was_sent(seed: int) -> None:
     delay_renewal_answer(seed)

@@ -81,6 +81,7 @@ def test_maintenance_and_recovery(seed: int) -> None:
     assert cluster.starts == [True] * 3
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("strict", [False, True])
 def test_timeout(strict: bool) -> None:
     cluster = OrderedCluster(timeout_s=40, strict=strict)

@@ -33,6 +33,7 @@ def test_outage_changes_nothing(timing: Timing, fault: str, duration_s: float) -
     assert not cluster.operator.status.get("failures")
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("order", "interval_s"), [("n1 n2 n3", 0.7), ("n3 n2 n1", 7.0)])
 def test_outage_that_ends_node_by_node_counts_no_failure(timing: Timing, order: str, interval_s: float) -> None:
     cluster = OutageCluster(timing=timing)
@@ -74,6 +75,7 @@ def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
     assert cluster.sim.store["lrm/n2"].value["exits"] == {"ct:2": 2}
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("in_maintenance", [False, True])
 def test_node_that_was_off_before_prevents_no_extension(timing: Timing, in_maintenance: bool) -> None:
     """The store returns briefly in between, for one node first."""

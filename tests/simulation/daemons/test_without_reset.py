@@ -94,6 +94,7 @@ def test_false_declaration_allows_a_late_write(shared_storage: bool, is_detectab
         isolate_a_writer(resource, is_detectable=is_detectable)
 
 
+@pytest.mark.thorough
 def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.MonkeyPatch) -> None:
     """With every service taken for declared, detection alone decides, and misses storage."""
 
@@ -153,6 +154,7 @@ def test_lrm_killed_during_an_operation_repeats_it(timing: Timing, operation: st
     assert cluster.operator.find_nodes("vm:2") == ["n2" if operation == "start" else "n3"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("row", ["set_mode_restart", "published", "close_to_exit", "exit"])
 def test_lrm_killed_during_an_update_interrupts_nothing(timing: Timing, row: str) -> None:
     cluster = OutageCluster(timing=timing)

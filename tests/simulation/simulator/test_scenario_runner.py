@@ -189,6 +189,7 @@ def test_new_service_waits_for_its_node(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------------------------ faulty protocols
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(2))
 def test_recovery_without_fencing_is_detected(tmp_path: Path, seed: int) -> None:
     scenario = make_scenario(tmp_path, ("network node2 off",))
@@ -198,6 +199,7 @@ def test_recovery_without_fencing_is_detected(tmp_path: Path, seed: int) -> None
     assert "STARTS ct:2" in "".join(caught.value.__notes__)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("rows", "command", "message"),
     [

@@ -394,6 +394,7 @@ def test_files_without_traces_are_refused(tmp_path: Path, text: str) -> None:
     assert run_check(tmp_path).exit_code == 2
 
 
+@pytest.mark.thorough
 @untraced
 def test_simulations_write_traces(tmp_path: Path) -> None:
     command = ["sim", "faults", "--seeds", "1", "--minutes", "0.05", "--trace", str(tmp_path)]

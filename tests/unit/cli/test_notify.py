@@ -64,6 +64,7 @@ def hook() -> Iterator[tuple[int, list[Any]]]:
         server.shutdown()
 
 
+@pytest.mark.thorough
 def test_important_events_are_sent_by_mail_and_webhook(
     tmp_path: Path, mails: tuple[int, list[Any]], hook: tuple[int, list[Any]]
 ) -> None:

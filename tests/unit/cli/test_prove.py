@@ -36,6 +36,7 @@ def use_model(monkeypatch: pytest.MonkeyPatch, make: Callable[[], Model]) -> Non
 # ------------------------------------------------------------------------------------------------------------- proof
 
 
+@pytest.mark.thorough
 def test_each_obligation_has_a_line() -> None:
     lines = run_ok("lrm.wait.arm").splitlines()
     assert lines[-2].startswith("100%  ")
@@ -152,6 +153,7 @@ def test_every_row_of_a_daemon_is_in_the_proof() -> None:
 # ------------------------------------------------------------------------------------------------------------- --why
 
 
+@pytest.mark.thorough
 def test_weakened_protocol_is_explained_with_an_example_run() -> None:
     text = run_ok("--why", "short_lock")
     assert "two nodes run the service: lock_ttl_s < watchdog_s + reset_s\n" in text
@@ -205,6 +207,7 @@ def test_unknown_name_is_refused() -> None:
     assert "no weakened protocol is called 'z', only start.late_watchdog, " in result.stderr
 
 
+@pytest.mark.thorough
 def test_difference_from_proxmox_ve_ha_is_explained() -> None:
     answer = run_ok("--why", "new assumed stopped")
     assert "A new service is assumed not to run" in answer

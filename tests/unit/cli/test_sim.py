@@ -154,6 +154,7 @@ def test_two_processes_give_the_same_result_as_one() -> None:
     assert both["simulated_hours"] == pytest.approx(sum(single))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("kind", "code"), [("safety", 12), ("liveness", 13), ("crash", 14)])
 def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(injector: FaultInjector, _: float) -> float:

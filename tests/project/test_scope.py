@@ -1,0 +1,68 @@
+"""The scope of hacore, in numbers. A commit that raises one says which issue needs it; a lower one is always welcome.
+
+Limits on files or words only change how things are written. These numbers are what users must learn, and must trust.
+"""
+
+from collections.abc import Iterator
+from dataclasses import fields
+from inspect import isroutine
+from math import ceil
+from pathlib import Path
+
+import click
+import pytest
+
+from hacore.admin.cli import main
+from hacore.admin.explain.conditions import WarningCode
+from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS
+from hacore.core.operations import driver
+from hacore.core.operations.driver import ServiceDriver
+from hacore.core.protocol.durations import Timing
+from tools import trusted_base
+
+SCOPE = {
+    "commands": 80,
+    "options": 250,
+    "settings of a service": 12,
+    "settings of the cluster": 14,
+    "settings of the timing": 23,
+    "codes": 124,
+    "methods that a driver must have": 6,
+    "methods of all drivers": 20,
+    "trusted lines, rounded up to hundreds": 13_700,
+}
+
+
+def list_commands(command: click.Command) -> Iterator[click.Command]:
+    """Yield a command and all below it, including groups and hidden commands."""
+    yield command
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            subcommand = command.get_command(context, name)
+            assert subcommand
+            yield from list_commands(subcommand)
+
+
+def list_driver_methods() -> set[str]:
+    """Return the methods of the drivers' interface and of all its capabilities."""
+    capabilities = [it for it in ServiceDriver.__subclasses__() if it.__module__ == driver.__name__]
+    members = (member for interface in (ServiceDriver, *capabilities) for member in vars(interface).items())
+    return {name for name, value in members if isroutine(value) and not name.startswith("_")}
+
+
+def test_scope_changes_only_on_purpose(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(Path(__file__).parents[2])
+    commands = list(list_commands(main))
+    trusted = filter(trusted_base.is_needed_for_safety, trusted_base.find_unsimulated(trusted_base.build_graph()))
+    assert {
+        "commands": len([command for command in commands if not isinstance(command, click.Group)]),
+        "options": len([it for command in commands for it in command.params if isinstance(it, click.Option)]),
+        "settings of a service": len(SERVICE_SETTINGS),
+        "settings of the cluster": len(CLUSTER_SETTINGS),
+        "settings of the timing": len([field for field in fields(Timing) if field.init]),
+        "codes": len(WarningCode),
+        "methods that a driver must have": len(ServiceDriver.__abstractmethods__),
+        "methods of all drivers": len(list_driver_methods()),
+        "trusted lines, rounded up to hundreds": ceil(trusted_base.count_lines(trusted).total() / 100) * 100,
+    } == SCOPE
