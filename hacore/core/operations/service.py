@@ -466,8 +466,13 @@ def kill_service(host: ServiceHost, sid: str, config: Config, interrupted: Start
 
 def _can_continue_elsewhere(host: ServiceHost, sid: str, config: Config) -> bool:
     """Whether another daemon or node may complete an interrupted start or migration of any part."""
-    drivers = (host.get_driver(part.sid) for part in host.list_parts(sid, config))
-    return any(not isinstance(driver, Killable) or driver.can_continue_elsewhere for driver in drivers)
+    for part in host.list_parts(sid, config):
+        driver = host.get_driver(part.sid)
+        if not isinstance(driver, Killable) or driver.can_continue_elsewhere:
+            return True
+        if not driver.check_containment(*part).is_contained:  # its type has answered only for contained services
+            return True
+    return False
 
 
 def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
