@@ -96,9 +96,8 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         _require_safe(sid, files, _read_state(sid))
 
     def check_recovery(self, sid: str, config: Config) -> str:
-        """Raise :class:`StartRefusedError` if this machine has the resource, and its options can lose data."""
-        if files := _read_files(sid):
-            _require_safe(sid, files, _read_state(sid))
+        """Raise like :func:`check_files`."""
+        check_files(sid)
         return ""
 
     def observe(self, sid: str, config: Config) -> Observations:
@@ -210,6 +209,12 @@ def _retry(attempt: Callable[[], object], within_s: float) -> None:
             return
         pause(RETRY_INTERVAL_S)
     attempt()
+
+
+def check_files(sid: str) -> None:
+    """Raise :class:`ServiceError` if this machine's files do not parse, or the resource's options can lose data."""
+    if files := _read_files(sid):
+        _require_safe(sid, files, _read_state(sid))
 
 
 def _read_files(sid: str) -> str:

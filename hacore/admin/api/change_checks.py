@@ -261,7 +261,7 @@ def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
     """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
     from hacore.admin.api.agent_meta_data import check_parameters
-    from hacore.services import list_parts
+    from hacore.services import drbd, list_parts
 
     before = {}
     if old:
@@ -271,6 +271,8 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
         for part, settings in list_parts(sid, new.config):
             if part not in before or changed_start_settings(before[part], settings):
                 check_parameters(part, settings)
+                if part.startswith("drbd:"):
+                    drbd.check_files(part)
     except ServiceError as problem:
         raise InvalidInputError(str(problem)) from None
 
