@@ -30,10 +30,12 @@ from hacore.admin.api.control import Operation
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.document_repair import check_document
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.core.documents.schema import (
     Resource,
 )
+from hacore.core.errors import ArgumentError
 from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.dry_run import (
     Plan,
@@ -66,8 +68,12 @@ def write_configuration(
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:
         old = Configuration.from_snapshot(snapshot)
         new = place(snapshot, edit(snapshot, old))
+        writes = find_writes(old, new)
+        for key, value in writes.items():
+            if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
+                raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")
         attempts.append(Revision(snapshot, old, new, checks.run(Revision(snapshot, old, new))))
-        return find_writes(old, new)
+        return writes
 
     update_all(cluster.store, attempt, READ_KEYS + depends_on, dry_run=dry_run)
     return attempts[-1]

@@ -5,6 +5,7 @@ from math import nan
 import pytest
 
 from hacore import Cluster
+from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.core.errors import ArgumentError
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -15,6 +16,8 @@ from tests.unit.cli.fake_cluster import FakeCluster
     [
         "api.add('proc:new', 'node1', command='true', settings=None)",
         "api.add('proc:new', 'node1', command='true', secrets={'environment.KEY': 3})",
+        "api.add_rule('home', NodeAffinity(['proc:web'], {'node1': 1}, strict='yes'))",
+        "api.add_rule('home', NodeAffinity(['proc:web'], {'node1': 1.5}))",
         "api.documents().replace('resources', ('proc:web', 'ports'), {80})",
         "api.documents().replace('resources', ('proc:web', 'weight'), nan)",
     ],
@@ -22,7 +25,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeCluster, call: str) -> None:
     before = populated_cluster.snapshot()
     with pytest.raises(ArgumentError):
-        eval(call, {"api": api, "nan": nan})
+        eval(call, {"api": api, "nan": nan, "NodeAffinity": NodeAffinity})
     assert populated_cluster.snapshot() == before
 
 
