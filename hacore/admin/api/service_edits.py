@@ -158,7 +158,9 @@ class ServiceEditor(StoreConnection):
             if not is_awaited(snapshot):
                 return new
             # The master holds back only the definition. Other options, such as the state, would act before a refusal.
-            return old.with_service(sid, _copy_definition(new.services[sid], old.services[sid]))
+            current, wanted = old.services[sid], new.services[sid]
+            holds = [*dict.fromkeys((*current.holds, *wanted.holds))]  # either definition may be the one that runs
+            return old.with_service(sid, replace(_copy_definition(wanted, current), holds=holds))
 
         revision = write_configuration(self, edit_first, dry_run=dry_run)
         if is_awaited(revision.snapshot):
@@ -367,6 +369,8 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
         current = old.services.get(sid)
         if current is None or current.config != written.config or check_progress(snapshot).done:
             return old
+        if current.holds == written.holds:
+            current = replace(current, holds=previous.holds)
         if current.version != written.version:  # a restart was requested meanwhile
             return old.with_service(sid, replace(current, config=previous.config))
         return old.with_service(sid, _copy_definition(previous, current))

@@ -18,10 +18,10 @@ OLD = {SID: {"node": "node1"}}
 NEW = {SID: {"node": "node1", "config": OTHER, "version": 1}}
 
 
-def run_round(cluster: FakeCluster, answers: dict[str, str]) -> None:
+def run_round(cluster: FakeCluster, answers: dict[str, str], sid: str = SID) -> None:
     """Run a round of the master, and let these nodes report on the definition that it searches for."""
     cluster.run_round({}, frozenset(NODES))
-    proposal_id = cluster.value(ADMITTED).get(SID, {}).get("proposal_id")
+    proposal_id = cluster.value(ADMITTED).get(sid, {}).get("proposal_id")
     for node, answer in answers.items():
         if proposal_id and answer:
             cluster.put(PRESENCE_REPORT.key(node), {proposal_id: answer})
@@ -60,6 +60,20 @@ def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) 
     api.change(SID, settings=OTHER, comment="new")
     assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "comment": "new"}}
     assert cluster.value(ADMITTED)[SID]["config"] == OTHER
+
+
+def test_new_member_is_declared_in_the_same_change(api: Cluster, cluster: FakeCluster, reports: dict[str, str]) -> None:
+    group, old = "group:shop", {"node": "node1", "config": {"members": ["unit:db"]}, "holds": ["mount:/old"]}
+    cluster.put(RESOURCES, {group: old})
+    for _ in range(5):
+        run_round(cluster, {})
+    options: dict[str, Any] = {"members": ["unit:db", "proc:app"], "settings": {"app.command": "docker start -a app"}}
+    with pytest.raises(RefusedError, match="not yet checked"), cluster.replace_sleep(lambda: run_round(cluster, {})):
+        api.change(group, holds=["container:app"], **options)
+    assert cluster.value(RESOURCES) == {group: old}
+    with cluster.replace_sleep(lambda: run_round(cluster, reports, group)):
+        api.change(group, holds=["container:app"], **options)
+    assert api.config(group)[group].holds == ["container:app"]
 
 
 def test_reports_on_an_earlier_change_do_not_count(api: Cluster, cluster: FakeCluster, reports: dict[str, str]) -> None:
