@@ -26,7 +26,6 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.trace.*",
         "node.reports.*",
         "services.agent_log",
-        "services.libvirt.guest_advice",
         "linux.systemd_status",
     ),
     "they affect only when and where a service should run, and the tables are safe for each choice": (
@@ -42,6 +41,9 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.runtime.timing_watch",
         "node.stores.etcd_ranking",
         "node.stores.etcd_watch",
+    ),
+    "nodes use them only for placement; the rest serves operators' commands, which are not counted": (
+        "services.libvirt.guest_advice",
     ),
     "the count is for real machines with etcd, which use no other store": ("proxmox.backend", "proxmox.pmxcfs*"),
 }
