@@ -82,7 +82,7 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         metavar="KIND:NAME",
         callback=lambda _, __, names: [*filter(None, names)] if names else None,
         help="A container:NAME, guest:NAME, mount:/DIR or address:IP that its commands create, and whose end a stop "
-        'awaits; or "nothing". Repeat the option for each; "" removes all.',
+        'awaits; or "nothing". Repeat the option for each, because it replaces the earlier ones; "" removes all.',
     ),
     click.option(
         "--set",
@@ -403,7 +403,7 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
     """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
 
     These services can then move again. If it does belong to one of them, that service may run twice after a move, so
-    declare it instead: `hacore set SERVICE --holds KIND:NAME`.
+    declare it instead, with the command that `hacore status` shows.
 
     \b
     Example:

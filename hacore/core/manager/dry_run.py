@@ -486,6 +486,8 @@ def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None
     for sid in sorted(old.keys() & new.keys()):
         if old[sid].node != new[sid].node:
             _check_node_can_change(before, sid, new[sid].node)
+        if added := {*new[sid].holds} - {*old[sid].holds}:
+            _check_can_declare(before, sid, added)
     conflicts = find_conflicts(after, describe)
     for sid, resource in sorted(new.items()):
         if sid in old and old[sid].config == resource.config:
@@ -533,6 +535,17 @@ def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] 
 def _check_side_effects(snapshot: Snapshot, sid: str) -> None:
     if found := unowned_of(snapshot).get(sid):
         raise RefusedError(f"{sid} must stay managed on its node, because {found.describe(sid)}; {found.advice}")
+
+
+def _check_can_declare(snapshot: Snapshot, sid: str, names: Collection[str]) -> None:
+    """Refuse to end a warning if no stop would check the declaration: a recovery would then need no reset."""
+    record, found = status_of(snapshot).services.get(sid), unowned_of(snapshot).values()
+    if record and record.state in {"request_stop", "stopped"}:
+        for name in (name for it in found if it.node == record.node for name in it.names if name in names):
+            raise RefusedError(
+                f"{sid} is stopped without the end of {name} on {record.node}, so it could run twice; end {name} by "
+                f"hand, or run `hacore start {sid}`, and then declare it"
+            )
 
 
 def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:

@@ -105,6 +105,15 @@ def test_one_command_of_the_warning_releases_all_services(warned: FakeCluster, w
     warned.run_ok("relocate", WEB, "node2")
 
 
+def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) -> None:
+    status = warned.value(STATUS)
+    status["services"][DB] |= {"state": "stopped", "running": False}
+    warned.put(STATUS, status)
+    assert f"end {MOUNT} by hand" in warned.run_refused("set", DB, "--holds", MOUNT)
+    warned.run_ok("set", DB, "--holds", "mount:/srv")
+    warned.run_ok("set", WEB, "--holds", MOUNT)
+
+
 def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster, tmp_path: Path) -> None:
     assert "no warning names mount:/mnt" in warned.run_refused("dismiss", "mount:/mnt")
     file = tmp_path / "cluster.toml"
