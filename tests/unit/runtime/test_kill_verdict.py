@@ -18,6 +18,7 @@ from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, Kil
 from hacore.linux.clock import now_s
 from hacore.node.runtime import service_killer
 from hacore.node.runtime.service_killer import ServiceKiller
+from hacore.services.footprint import LocalSideEffects
 
 NEW, OLD = {"name": "new"}, {"name": "old"}
 JOB = Job("kill", "proc:a", "request_stop", NEW, is_safe_to_kill=True)
@@ -38,9 +39,12 @@ class FakeNode:
     """The workers, the machine and the only driver of a node. Answers are scripted by the name in a configuration."""
 
     stop_timeout_s = 1.0
+    runs_commands = False
+    read_clock_s = staticmethod(now_s)
 
     def __init__(self, home: Path) -> None:
         self.home, self.node = home, "n1"
+        self.side_effects = LocalSideEffects(home)
         self.records: dict[str, Any] = {}
         self.ended_parts: list[str] = []
         self.started = SimpleNamespace(
