@@ -283,18 +283,21 @@ class Service:
         If a part cannot be stopped, the parts before it keep running, because it may still use them. What the service
         has declared gets the rest of the time to end.
         """
-        own_s = {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
+        own_s = self._find_stop_timeouts_s()
         total_s = sum(own_s.values())
         until_s = self.host.read_clock_s() + (total_s if timeout_s is None else timeout_s)
         for part in self._list_unstopped(self.parts):
-            # A guest may still be shutting down, and the agent of its disk would kill it.
-            if self.is_group and self.footprints.is_disk(part):
-                self._await_release(until_s)
             share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
-            stop = self.stop_part if self.is_group else self.stop_alone
-            stop(part, None if timeout_s is None else timeout_s * share)
+            share_s = None if timeout_s is None else timeout_s * share
+            if self.is_group:
+                self.stop_part(part, share_s, until_s)
+            else:
+                self.stop_alone(part, share_s)
         if held := self._await_release(until_s):
             require_end(self.sid, held)
+
+    def _find_stop_timeouts_s(self) -> dict[str, float]:
+        return {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
 
     def _await_release(self, until_s: float) -> Observations:
         """Wait for the end of what the service has declared, and return what is left."""
@@ -331,8 +334,17 @@ class Service:
             require_end(part.sid, driver.stop(*part, timeout_s))
         self.footprints.record_end(part)
 
-    def stop_part(self, part: Part, timeout_s: float | None) -> None:
-        """Stop one part of a group, verify its end, and remove its record."""
+    def stop_part(self, part: Part, timeout_s: float | None, until_s: float | None = None) -> None:
+        """Stop one part of a group, verify its end, and remove its record.
+
+        A disk first waits for the end of what the group has declared: up to ``until_s``, by default for as long as the
+        whole group may take to stop.
+        """
+        # A guest may still be shutting down, and the agent of its disk would kill it.
+        if self.footprints.is_disk(part):
+            if until_s is None:
+                until_s = self.host.read_clock_s() + sum(self._find_stop_timeouts_s().values())
+            self._await_release(until_s)
         self._emit("member_stopping", part)
         with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
             if not self.host.started.is_part_started(part):

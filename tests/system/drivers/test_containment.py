@@ -164,7 +164,8 @@ def test_declared_mount_that_only_another_namespace_has_fails_the_stop(machine: 
 
 
 @needs(f"{AGENTS}/heartbeat/Filesystem", "mkfs.ext4", "/dev/loop-control")
-def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machine: SystemdMachine) -> None:
+@pytest.mark.parametrize("cause", ["stop", "failed start"])
+def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machine: SystemdMachine, cause: str) -> None:
     """The agent would kill the guest, which still shuts down."""
     machine.run("sh", "-c", "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mkdir /run/data")
     machine.write_file("/run/guest", "cd /run/data; while pgrep -x tail; do sleep 0.1; done; sleep 2; touch /run/ended")
@@ -175,9 +176,15 @@ def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machin
         "app": {"command": "exec tail -f /dev/null"},
         **HOLDS_GUEST,
     }
-    machine.call_resource("start", "group:it", config)
-    machine.run("systemd-run", "--unit", "guest", "sh", "/run/guest")
-    machine.call_resource("stop", "group:it", config, 30)
+    if cause == "stop":
+        machine.call_resource("start", "group:it", config)
+        machine.run("systemd-run", "--unit", "guest", "sh", "/run/guest")
+        machine.call_resource("stop", "group:it", config, 30)
+    else:
+        machine.write_unit("guest.service", "ExecStart=sh /run/guest")
+        machine.write_unit("broken.service", "Type=forking\nExecStartPre=systemctl start guest\nExecStart=false")
+        with pytest.raises(ServiceError, match="unit:broken"):
+            machine.call_resource("start", "group:it", config | {"members": ["ocf:disk", "proc:app", "unit:broken"]})
     machine.run("test", "-e", "/run/ended")
 
 
