@@ -310,6 +310,8 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     def restore_placement(self) -> None:
         """End all faults, and move each service back to its own node."""
         self.heal()
+        # An emulated reset leaves the node's sockets in the kernel, so its last heartbeat may arrive while it is off.
+        self.wait_for("all nodes to boot", lambda: all(map(self.find_init, self.nodes)))
         self.settle()
         for sid, node in self.services.items():
             if self.running_services()[sid][0] != node:
