@@ -13,7 +13,7 @@ import click
 import pytest
 
 from hacore.admin.cli import main
-from hacore.admin.explain.conditions import WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS
 from hacore.core.operations import driver
 from hacore.core.operations.driver import ServiceDriver
