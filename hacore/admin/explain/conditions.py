@@ -4,7 +4,7 @@
 ``why waiting``, ``--wait``, ``doctor``, the warnings after a change, the metrics and the status page only filter that
 list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
 
-Each subject has a module beside this one, such as ``service_conditions``, and ``request_conditions`` has the advice for
+Each subject has a module in this package, such as ``service_conditions``, and ``request_conditions`` has the advice for
 a particular request. Some conditions show only on a machine, such as a missing watchdog; :mod:`hacore.admin.api.doctor`
 adds them to the list. All have their codes in :mod:`hacore.admin.explain.codes`.
 
