@@ -304,10 +304,10 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         advice = "resume it in Proxmox" if lock == "suspended" else f"no task holds it, so run `{unlock}` on {node}"
         return Busy(lock, is_in_progress=False, advice=advice) if lock else None
 
-    def unlock(self, sid: str, config: Config) -> None:
-        """End the tasks on this node. Without any, remove the lock in the configuration, on whichever node that is."""
-        if tasks := _find_tasks(sid):
-            _abort_tasks(sid, tasks)
+    def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
+        """End the tasks on this node, or remove the lock in the configuration, on whichever node that is."""
+        if is_abort:
+            _abort_tasks(sid, _find_tasks(sid))
             return
         owner = self._find_node(sid)
         if lock := self._read_settings(sid, owner).get("lock"):

@@ -123,7 +123,9 @@ def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
     if kinds & {"guest", "unit"}:
         present |= {*engines.list_guests().values(), *_name_workloads(_list_workloads())}
     if "container" in kinds:
-        ids = {found[1] for group in _list_workloads() if _is_of_root(group) and (found := _CONTAINER.search(group))}
+        # The containers in a guest belong to an engine in that guest.
+        groups = (group for group in _list_workloads() if _is_of_root(group) and not _LXC_OR_PROXMOX_GUEST.match(group))
+        ids = {found[1] for found in map(_CONTAINER.search, groups) if found}
         containers = engines.list_containers()
         present |= {name for it in containers if it.is_running or it.id in ids for name in it.names}
         # Only its engine has the name of a container, so one that runs without its engine may be any.
@@ -207,10 +209,10 @@ def _name_workloads(groups: Collection[str]) -> set[str]:
     def name_workload(group: str) -> str:
         if not _is_of_root(group):
             return _OTHER_WORKLOAD + group
-        if container := _CONTAINER.search(group):
-            return containers.get(container[1], f"container:{container[1][:12]}")
         if guest := _LXC_OR_PROXMOX_GUEST.match(group):
             return f"guest:{guest[1]}"
+        if container := _CONTAINER.search(group):
+            return containers.get(container[1], f"container:{container[1][:12]}")
         unit = _SYSTEM_UNIT.fullmatch(group)
         name = f"unit:{unit[1]}" if unit else _OTHER_WORKLOAD + group
         return next((guest for path, guest in guests.items() if f"/{group}/" in path), name)

@@ -371,11 +371,11 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         return self._services.find_lock(_find_service(sid, config))
 
-    def unlock(self, sid: str, config: Config) -> None:
+    def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
         """Abort the operation, which removes its lock, or remove a stale lock."""
         service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
         if busy := self._services.find_lock(service):
-            if not (busy.is_in_progress or busy.operation in STALE_LOCKS):
+            if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
                 raise ServiceError(f"{sid}: its lock is not known to be stale")
             self._sim.commit(
                 None, Transact({}, {RESOURCES: {**resources, service: {**resources[service], "lock": ""}}})

@@ -281,10 +281,11 @@ class Lockable(ServiceDriver):
     def find_lock(self, sid: str, config: Config, released_by: Collection[str]) -> Busy | None:
         """Return the lock, here or where :meth:`Claiming.claim` would take the service from. Changes nothing."""
 
-    def unlock(self, sid: str, config: Config) -> None:
-        """End the operation that locks the service here, or else remove the lock that an interrupted one has left.
+    def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
+        """Remove the lock that an operation on a fenced node has left. Raises :class:`ServiceError` if it must stay.
 
-        Called for a shutdown of this node, and after fencing. Raises :class:`ServiceError` if it must leave the lock.
+        With ``is_abort``, end the operation that locks the service here instead, for a shutdown of this node. The
+        caller chooses, because an operation may have begun or ended since :meth:`find_lock`.
         """
         if busy := self.find_lock(sid, config, ()):
             raise ServiceError(f"{sid}: hacore cannot remove its lock '{busy.operation}'")

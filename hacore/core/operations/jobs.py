@@ -360,7 +360,7 @@ class JobOperations:
 
         def unlock() -> None:
             for driver, part in self._open(request.config).select(Lockable):
-                driver.unlock(*part)
+                driver.unlock(*part, isinstance(request, AbortOperation))
 
         return self._try(unlock)
 

@@ -205,7 +205,10 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
             strangers = service.find_strangers() if service.read() else []
         return next((Busy(f"container {stranger.name}") for stranger in strangers if stranger.is_one_off), None)
 
-    def unlock(self, sid: str, config: Config) -> None:
+    def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
+        if not is_abort:
+            super().unlock(sid, config, is_abort)
+            return
         engine = Engine(sid, config)
         running = [stranger for stranger in engine.list_strangers() if stranger.is_running]
         if names := [stranger.name for stranger in running if stranger.is_one_off]:

@@ -203,12 +203,12 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
             self._get_note_path(sid).unlink(missing_ok=True)
         return [_observe_processes(sid, config)]
 
-    def unlock(self, sid: str, config: Config) -> None:
+    def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
         """Abort libvirt's job. Only an operator may resume a paused guest."""
-        if read_status(sid, config).job:
+        if is_abort and read_status(sid, config).job:
             call_virsh(sid, "domjobabort", get_name(sid, config))
         else:
-            super().unlock(sid, config)
+            super().unlock(sid, config, is_abort)
 
     def migrate(self, sid: str, config: Config, target: str) -> bool:
         """Migrate the guest live, and resume it on ``target``. Raises :class:`MoveFailedError` if it stays here."""

@@ -270,6 +270,16 @@ def test_late_workload_prevents_the_stop_only_of_a_service_that_declares_it(
     assert_stops(machine, "proc:it", declared)
 
 
+def test_container_inside_a_guest_belongs_to_that_guest(machine: SystemdMachine) -> None:
+    """This machine's engines do not list such a container, although they answer."""
+    declared = {**PLAIN, "holds": ["container:web"]}
+    machine.call_resource("start", "proc:it", declared)
+    populate(machine, f"lxc/100/ns/system.slice/docker-{CONTAINER_ID}.scope")
+    warnings = list_warnings(machine, "proc:it", declared)
+    assert_stops(machine, "proc:it", declared)
+    assert warnings == ["guest:100"]
+
+
 @pytest.mark.slow
 def test_unit_that_a_command_starts_is_a_warning(machine: SystemdMachine) -> None:
     machine.write_unit("db.service", SLEEP)

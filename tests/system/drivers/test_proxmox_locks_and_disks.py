@@ -19,6 +19,7 @@ __all__ = ["proxmox_cluster"]
 
 VM, CT = "vm:100", "ct:101"
 DISK = "local-zfs:vm-100-disk-0"
+ABORT, REMOVE = True, False
 
 
 @pytest.fixture
@@ -70,14 +71,27 @@ def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
     resource = pve.resource(CT)
     resource.start(CT, {})
     with pve.run_backup(CT, "stopped"):
-        resource.unlock(CT, {})
+        resource.unlock(CT, {}, ABORT)
         assert (resource.find_lock(CT, {}, ()), pve.state(CT)) == (None, "running")
+
+
+def test_removal_of_a_lock_leaves_a_backup_that_has_just_begun(pve: FakeProxmox) -> None:
+    with pve.run_backup(VM, "running") as task:
+        with pytest.raises(ServiceError, match="not known to be stale"):
+            pve.resource(VM).unlock(VM, {}, REMOVE)
+        assert task.poll() is None
+
+
+def test_abort_leaves_the_lock_of_a_hibernation_that_has_just_ended(pve: FakeProxmox) -> None:
+    pve.config(VM).write_text("lock: suspended\n")
+    pve.resource(VM).unlock(VM, {}, ABORT)
+    assert pve.config(VM).read_text() == "lock: suspended\n"
 
 
 def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     with pve.run_task("qmrollback", "100", "trap '' TERM; echo; read line") as task:
         monkeypatch.setattr(guests, "ABORT_WAIT_S", 0.2)
-        pve.resource(VM).unlock(VM, {})
+        pve.resource(VM).unlock(VM, {}, ABORT)
         assert task.wait() == -signal.SIGKILL
 
 
@@ -106,7 +120,7 @@ def test_stale_lock_is_removed_on_the_fenced_node(pve: FakeProxmox, offline: str
     assert [bool(resource.find_lock(VM, {}, [node])) for node in ("pve1", "pve3")] == [True, False]
     with pytest.raises(ServiceError, match="it is locked on pve1"):
         resource.claim(VM, {}, ["pve1"])
-    resource.unlock(VM, {})
+    resource.unlock(VM, {}, REMOVE)
     assert pve.config(VM).read_text() == "cores: 2\n\n[old]\nlock: snapshot\n"
     resource.claim(VM, {}, ["pve1"])
     resource.start(VM, {})
@@ -123,7 +137,7 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
     assert busy
     assert busy.is_in_progress == (lock == "backup")
     with pytest.raises(ServiceError, match="not known to be stale"):
-        pve.resource(VM).unlock(VM, {})
+        pve.resource(VM).unlock(VM, {}, REMOVE)
 
 
 @pytest.mark.parametrize(

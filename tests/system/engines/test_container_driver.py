@@ -323,7 +323,7 @@ def test_one_off_container_is_waited_for(machine: EngineMachine, engine: str, st
     if engine == "podman":  # the end of dockerd would end the backup
         with without_engine(machine, engine):
             assert call("find_lock", ()).operation == "container backup"
-    call("unlock")
+    call("unlock", True)
     assert (call("find_lock", ()), machine.is_running("backup")) == (None, False)
     call("stop", 0)
     call("start")
