@@ -41,7 +41,7 @@ from hacore.core.manager.dry_run import simulate_round
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Document, Snapshot
-from hacore.services import describe_service
+from hacore.services.registry import describe_service
 from hacore_lab.sim.scenario_format import read_scenario
 from tests.pve.compare_events import first_difference
 from tests.pve.lockstep_simulator import LockstepSimulator

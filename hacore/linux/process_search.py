@@ -176,15 +176,8 @@ def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
     roots = {cgroup.removesuffix("/init.scope").rstrip("/") for cgroup in _cgroups(1)}
     if not roots:
         raise PermissionError("cannot read the control groups of processes (/proc/1/cgroup); run hacore as root")
-    wanted = {top + path for top in roots}
-    return {
-        process.pid
-        for process in processes
-        if any(
-            cgroup in wanted or cgroup.startswith(tuple(f"{parent}/" for parent in wanted))
-            for cgroup in _cgroups(process.pid)
-        )
-    }
+    wanted = tuple(f"{top}{path}/" for top in roots)
+    return {process.pid for process in processes if any(f"{it}/".startswith(wanted) for it in _cgroups(process.pid))}
 
 
 def _proc_dirs(process: Process) -> list[str]:

@@ -14,7 +14,6 @@ import errno
 import os
 import re
 import signal
-import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -344,15 +343,6 @@ class TreeKill:
             return True
         send_signal(self._root, signal.SIGKILL)
         return not is_alive(self._root)
-
-    def finish(self, timeout_s: float, what: str) -> None:
-        """Step until all processes are gone or zombies. Raises TimeoutError, about ``what``, if some survive, because
-        they hang in the kernel or belong to another user."""
-        until_s = now_s() + timeout_s
-        while not self.step():
-            if now_s() > until_s:
-                raise TimeoutError(f"cannot kill {what}: {', '.join(str(pid) for pid in self.survivors())}")
-            time.sleep(0.001)
 
     def survivors(self) -> list[Process]:
         """Return the processes found so far, without the root, that are still alive."""

@@ -63,7 +63,6 @@ from hacore.services.execution import is_move_cancelled, wait_until
 from hacore.services.execution.helper_process import (
     MUST_FINISH_VARIABLE,
     HelperTimeoutError,
-    ProcessResult,
     run,
 )
 from hacore.services.settings import Flag, Seconds, TypeSettings
@@ -88,19 +87,21 @@ def name_operation(task_type: str) -> str:
     return task_type[2:] if task_type.startswith(("qm", "vz")) else ""
 
 
-def find_tasks(number: str) -> list[GuestTask]:
-    """Return the tasks on this node that work on the guest. Raises OSError."""
+def _find_tasks(sid: str) -> list[GuestTask]:
+    """Return the tasks on this node that work on the guest."""
+    number = _guest_id(sid)
     logs = {f"{BACKUP_LOG_DIR}/{kind}-{number}.log" for kind in ("qemu", "lxc")}
     tasks = []
-    for process in process_search.processes_newest_first():
-        title = _TITLE.match(process_search.command_line(process)[0])
-        if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
-            if operation == "backup":
-                is_about_guest = bool(logs & process_search.list_open_files(process.pid))
-            else:
-                is_about_guest = title[2] == number
-            if is_about_guest:
-                tasks.append(GuestTask(operation, process))
+    with as_service_error(sid):
+        for process in process_search.processes_newest_first():
+            title = _TITLE.match(process_search.command_line(process)[0])
+            if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
+                if operation == "backup":
+                    is_about_guest = bool(logs & process_search.list_open_files(process.pid))
+                else:
+                    is_about_guest = title[2] == number
+                if is_about_guest:
+                    tasks.append(GuestTask(operation, process))
     return tasks
 
 
@@ -183,7 +184,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         managed = (f"guest:{_guest_id(sid)}",)
         if self._find_node(sid) != self.node:
             return Starters((), managed=managed)
-        settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").output.splitlines())
+        settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").splitlines())
         starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
         return Starters((starter,) if ["onboot:", "1"] in settings else (), managed=managed)
 
@@ -248,7 +249,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         """Kill the guest's tasks and its control group, then power it off. Raises while Proxmox migrates it."""
         number = _guest_id(sid)
         with as_service_error(sid):
-            tasks = find_tasks(number)
+            tasks = _find_tasks(sid)
             signal_tasks([task for task in tasks if task.operation != "migration"], signal.SIGKILL)
             processes = process_search.running_processes()
             for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
@@ -350,7 +351,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         for key, value in self._read_settings(sid, node).items():
             options = _parse_options(value)
             if DISK_KEY.fullmatch(key) and options.get("media") != "cdrom" and options.get("shared") != "1":
-                disks[_name_volume(options)] = options.get("replicate") != "0"
+                disks[options.get("file") or options.get("volume", "")] = options.get("replicate") != "0"
         shared = {entry["storage"] for entry in _query(sid, "/storage") if entry.get("shared")} if disks else ()
         local = (disk for disk in disks if disk.partition(":")[0] not in shared)
         return {disk: disks[disk] and not disk.startswith("/") for disk in local}
@@ -379,12 +380,12 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def _read_config(self, sid: str, node: str) -> str:
         """Return the current configuration, without the sections of snapshots and pending changes."""
-        return _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", self._config_path(sid, node)).output
+        return _run_checked(sid, CALL_TIMEOUT_S, "sed", r"/^\[/q", self._config_path(sid, node))
 
     def _read_settings(self, sid: str, node: str) -> dict[str, str]:
         return dict(re.findall(r"^([\w-]+): *(.*)$", self._read_config(sid, node), re.MULTILINE))
 
-    def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> ProcessResult:
+    def _run_tool(self, sid: str, timeout_s: float, command: str, *arguments: str) -> str:
         try:
             return _run_checked(sid, timeout_s, self.tool, command, _guest_id(sid), *arguments)
         except HelperTimeoutError:  # the command's task has survived
@@ -394,7 +395,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             raise
 
     def _status(self, sid: str) -> str:
-        fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").output.split()
+        fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").split()
         if len(fields) != 2 or fields[0] != "status:":  # noqa: PLR2004 - a name and a value
             raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
         return fields[1]
@@ -404,7 +405,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         name = f"{_guest_id(sid)}.conf"
         nodes_dir = str(PVE_ROOT / "nodes")
         find = ("find", nodes_dir, "-mindepth", "3", "-maxdepth", "3", "-path", f"*/{self.config_dir}/{name}")
-        nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).output.splitlines()]
+        nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).splitlines()]
         if len(nodes) > 1:
             raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
         return nodes[0] if nodes else ""
@@ -483,21 +484,10 @@ def _parse_options(value: str) -> dict[str, str]:
     return dict(part.partition("=")[::2] if "=" in part else ("file", part) for part in value.split(","))
 
 
-def _name_volume(options: dict[str, str]) -> str:
-    return options.get("file") or options.get("volume", "")
-
-
-def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> ProcessResult:
+def _run_checked(sid: str, timeout_s: float, *command: str, watch: Callable[[], None] = lambda: None) -> str:
     starts_task = command[1] in {"start", "migrate"}
     result = run(sid, command, timeout_s, {"LC_ALL": "C.UTF-8", MUST_FINISH_VARIABLE: f"{starts_task:d}"}, watch=watch)
-    if result.code != 0:
-        raise ServiceError(f"{sid}: {' '.join(command[:2])}: {result.reason}")
-    return result
-
-
-def _find_tasks(sid: str) -> list[GuestTask]:
-    with as_service_error(sid):
-        return find_tasks(_guest_id(sid))
+    return result.require_success(f"{sid}: {' '.join(command[:2])}")
 
 
 def _abort_tasks(sid: str, tasks: list[GuestTask]) -> None:
@@ -524,7 +514,7 @@ def _list_replica_nodes(sid: str) -> list[str]:
 def _run_json(sid: str, kind: type, *command: str) -> Any:
     """Run a helper, and return the JSON object or array that it prints."""
     try:
-        answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command).output)
+        answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command))
     except json.JSONDecodeError:
         answer = None
     if not isinstance(answer, kind):

@@ -12,11 +12,6 @@ from collections.abc import Mapping
 
 from hacore.core.operations.driver import Config, Part, ServiceError
 
-GROUP_USAGE = (
-    "group:NAME  services of the other types, which start in order and move together",
-    "              --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member",
-)
-
 
 def is_group(sid: str) -> bool:
     return sid.startswith("group:")
@@ -42,15 +37,3 @@ def list_members(sid: str, config: Config) -> list[Part]:
         if not isinstance(part.config, Mapping):
             raise ServiceError(f"{sid}: write the settings of {part.sid} as --set {name_member(part.sid)}.KEY=VALUE")
     return parts
-
-
-def check_members(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceError` if two parts have the same name, or a setting belongs to no part."""
-    names = [name_member(part.sid) for part in list_members(sid, config)]
-    if len(set(names)) < len(names):
-        raise ServiceError(f"{sid}: its members need different names after the colon")
-    if unknown := sorted(config.keys() - {"members", *names}):
-        raise ServiceError(
-            f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
-            f"remove the settings of a former member with --set {unknown[0]}="
-        )

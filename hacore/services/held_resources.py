@@ -16,9 +16,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Protocol
 
-from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
 from hacore.services.execution.helper_process import run
@@ -37,19 +35,6 @@ _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
 _OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcept OSError as e: sys.exit(e.errno)"
 
 
-class HeldResourceCheck(Protocol):
-    """Asks the kernel whether this node holds the resource of a service."""
-
-    def name_hold(self, parameters: Parameters) -> str:
-        """Return the resource as an operator would declare it, such as ``mount:/srv``; "" if it is malformed."""
-
-    def find_holder(self, sid: str, parameters: Parameters) -> str:
-        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
-
-    def release(self, sid: str, parameters: Parameters) -> None:
-        """Release the resource by force, if that is possible without harm."""
-
-
 @dataclass(frozen=True, slots=True)
 class AddressCheck:
     """An IP address, on any interface. ``parameter`` is the agent's parameter that contains it."""
@@ -57,14 +42,14 @@ class AddressCheck:
     parameter: str
 
     def name_hold(self, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.name_hold`."""
+        """Return the address as an operator would declare it; "" if it is malformed."""
         try:
             return f"address:{ip_address(parameters.get(self.parameter, '').partition('/')[0])}"
         except ValueError:  # the agent refuses it, too
             return ""
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.find_holder`."""
+        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
         found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
         return " and ".join(found)
 
@@ -95,11 +80,11 @@ class MountCheck:
     """A mounted file system: its disk, or its mounts in all namespaces if it has none."""
 
     def name_hold(self, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.name_hold`."""
+        """Return the mount as an operator would declare it, such as ``mount:/srv``."""
         return "mount:" + os.path.normpath(parameters.get("directory", ""))
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
-        """See :meth:`HeldResourceCheck.find_holder`."""
+        """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
         source, directory = parameters.get("device", ""), parameters.get("directory", "")
         device = _find_disk(source)
         if device.is_block_device():
@@ -115,7 +100,7 @@ class MountCheck:
         """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""
 
 
-CHECKS: Mapping[str, HeldResourceCheck] = {
+CHECKS: Mapping[str, AddressCheck | MountCheck] = {
     "heartbeat:Filesystem": MountCheck(),
     "heartbeat:IPaddr": AddressCheck("ip"),
     "heartbeat:IPaddr2": AddressCheck("ip"),
@@ -137,10 +122,7 @@ def _run_ip(sid: str, parameters: Parameters, *arguments: str) -> str:
     namespace = parameters.get("network_namespace")
     options = ("-netns", namespace) if namespace else ()
     command = ("ip", *options, *arguments)
-    result = run(sid, command, CALL_TIMEOUT_S)
-    if result.code != 0:
-        raise ServiceError(f"{sid}: {' '.join(command)}: {result.reason}")
-    return result.output
+    return run(sid, command, CALL_TIMEOUT_S).require_success(f"{sid}: {' '.join(command)}")
 
 
 def _find_disk(device: str) -> Path:

@@ -329,13 +329,12 @@ class OcfDriver(Inspectable, Killable, Packaged):
             if agent_id(sid, config) not in held_resources.CHECKS:
                 footprint.settle(processes.cgroup.pids, 0)
 
-    def _validate(self, sid: str, config: Config) -> ProcessResult:
+    def _validate(self, sid: str, config: Config) -> None:
         """Run ``validate-all``. Raises :class:`ServiceError` if its answer prevents a start."""
         result = self._run_agent(sid, config, "validate-all", OcfSettings.get_timeout_s(config, "start_timeout_s"))
         if result.code in INVALID_CODES:
             error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
             raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
-        return result
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot

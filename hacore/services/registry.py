@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 from hacore.core.documents.schema import InvalidNameError, check_sid
 from hacore.core.operations.driver import (
@@ -14,12 +13,11 @@ from hacore.core.operations.driver import (
     Replicated,
     ServiceDriver,
     ServiceError,
-    find_stop_timeout_s,
     split_config,
 )
 from hacore.core.protocol.requests import ServiceDescription
 from hacore.plugins import PluginError, Plugins
-from hacore.services.group import check_members, is_group, list_members, name_member
+from hacore.services.group import is_group, list_members
 
 SERVICE_TYPES = Plugins("hacore.services", ServiceDriver, "type", ["group"])  # type: ignore[type-abstract] # a base
 
@@ -42,11 +40,6 @@ def _require_valid_id(sid: str) -> str:
         raise ServiceError(str(problem)) from None
 
 
-def create_driver(sid: str, home: Path, node: str) -> ServiceDriver:
-    """Return the driver of ``sid``; see :class:`ServiceDriver` for the arguments. Raises like :func:`find_driver`."""
-    return find_driver(sid)(home.resolve(), node)
-
-
 def list_parts(sid: str, config: Config) -> list[Part]:
     """Return the parts of a group in start order, or else the service itself.
 
@@ -56,29 +49,6 @@ def list_parts(sid: str, config: Config) -> list[Part]:
     for part in parts:
         find_driver(part.sid)
     return parts
-
-
-def stop_timeout_s(sid: str, config: Config) -> float:
-    """Return how long the service may take to stop before it is killed, unless a request sets another timeout.
-
-    Raises :class:`ServiceError`.
-    """
-    return sum(find_stop_timeout_s(find_driver(part.sid), part.config) for part in list_parts(sid, config))
-
-
-def validate(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
-    if not is_group(sid):
-        find_driver(sid).validate(sid, config)
-        return
-    parts = list_parts(sid, config)
-    check_members(sid, config)
-    for part in parts:
-        try:
-            validate(*part)
-        except ServiceError as problem:
-            advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
-            raise ServiceError(f"{problem}; {advice}") from problem
 
 
 def list_exclusive_uses(sid: str, config: Config) -> list[str]:

@@ -45,8 +45,6 @@ NEWEST_PROCESSES = 16
 """How many processes a kill examines one by one, before it relies on scans of all."""
 MARK_VARIABLE = "HACORE_SERVICE"
 
-_NO_PROCESS = -1, -1
-
 
 def service_file(home: Path, sid: str, suffix: str) -> Path:
     """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
@@ -85,7 +83,7 @@ class ServiceProcesses:
         Otherwise, without control groups, the service would be started a second time. One that has changed its user is
         not found.
         """
-        if _main_process(self.file(".lock")) != _NO_PROCESS:
+        if self.read_main():
             return  # it was started in this boot, and recorded on this disk
         beginning = os.fsencode(f"{self.home}/{self.sid}/")
         for value, marked in process_search.scan_processes(MARK_VARIABLE).by_value.items():
@@ -126,19 +124,22 @@ class ServiceProcesses:
             return []  # nothing could match, so the scan is saved
         table = process_search.scan_processes(MARK_VARIABLE)
         found = self._find_own_pids(table)
-        pid, start_ticks = _main_process(self.file(".lock"))
-        if pid in table.by_pid and table.by_pid[pid].start_ticks == start_ticks:
-            found.add(pid)
+        main = self.read_main()
+        if main and table.by_pid.get(main.pid) == main:
+            found.add(main.pid)
         # A session's number is not reused while any process is in it. So if a process known to belong to the service is
         # in the session of its main process, the whole session belongs to the service.
-        if any(table.by_pid[own].session == pid for own in found):
-            found.update(table.by_session[pid])
+        if main and any(table.by_pid[own].session == main.pid for own in found):
+            found.update(table.by_session[main.pid])
         return table.with_descendants(found)
 
     def read_main(self) -> Process | None:
         """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
-        record = _main_process(self.file(".lock"))
-        return None if record == _NO_PROCESS else Process(*record)
+        with suppress(FileNotFoundError, NotADirectoryError, ValueError):  # launch.write_pid_record has the format
+            pid, start_ticks, boot = procfs.read_bytes(self.file(".lock")).decode().split()
+            if boot == boot_id():
+                return Process(int(pid), int(start_ticks))
+        return None
 
     def is_main_alive(self) -> bool:
         """Whether that process still runs."""
@@ -247,16 +248,6 @@ def describe(processes: Collection[Process]) -> str:
     if len(processes) > len(names):
         names.append("...")
     return ", ".join(names)
-
-
-def _main_process(path: Path) -> tuple[int, int]:
-    """Return pid and start time of the main process started last in this boot, or _NO_PROCESS. See
-    launch.write_pid_record."""
-    with suppress(FileNotFoundError, NotADirectoryError, ValueError):
-        pid, start_ticks, boot = procfs.read_bytes(path).decode().split()
-        if boot == boot_id():
-            return int(pid), int(start_ticks)
-    return _NO_PROCESS
 
 
 def _wait_for_exit(processes: list[Process], until_s: float) -> None:

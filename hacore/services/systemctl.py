@@ -6,7 +6,6 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.core.operations.driver import ServiceError
 from hacore.linux.file_access import replace_file
 from hacore.services.execution.helper_process import run
 
@@ -22,9 +21,7 @@ UnitProperties: TypeAlias = dict[str, str]
 def call(sid: str, *arguments: str) -> str:
     """Return the output of systemctl. Raises :class:`ServiceError`."""
     result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, {"LC_ALL": "C.UTF-8"})
-    if result.code != 0:
-        raise ServiceError(f"{sid}: systemctl {arguments[0]}: {result.reason}")
-    return result.output
+    return result.require_success(f"{sid}: systemctl {arguments[0]}")
 
 
 def start_slice(sid: str, name: str) -> None:

@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
+from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.procfs import Process, TreeKill, find_descendants, pids, read_file, read_process
 
 
+def finish_kill(kill: TreeKill, timeout_s: float, what: str) -> None:
+    """Step until all processes are gone or zombies. Raises TimeoutError, about ``what``, if some survive, because
+    they hang in the kernel or belong to another user."""
+    until_s = now_s() + timeout_s
+    while not kill.step():
+        if now_s() > until_s:
+            raise TimeoutError(f"cannot kill {what}: {', '.join(str(pid) for pid in kill.survivors())}")
+        time.sleep(0.001)
+
+
 def kill_descendants(pid: int, timeout_s: float = 5.0) -> None:
-    """Kill all descendants of the subreaper ``pid``. Returns and raises like :meth:`TreeKill.finish`."""
-    TreeKill(lambda: find_descendants(pid)).finish(timeout_s, f"processes below {pid}")
+    """Kill all descendants of the subreaper ``pid``. Returns and raises like :func:`finish_kill`."""
+    finish_kill(TreeKill(lambda: find_descendants(pid)), timeout_s, f"processes below {pid}")
 
 
 def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
@@ -22,7 +34,7 @@ def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
     """
     marks = {f"{name}={value}".encode() for value in values}
     kill = TreeKill(lambda: _find_marked(marks))
-    kill.finish(timeout_s, f"processes marked with {name}")
+    finish_kill(kill, timeout_s, f"processes marked with {name}")
     return sum(1 for process in kill.seen if process.start_ticks)
 
 

@@ -8,8 +8,9 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from hacore.core.operations.driver import Killable, Migratable
-from hacore.services import Config, ServiceError, find_driver, list_parts, validate
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import Config, Killable, Migratable, ServiceError
+from hacore.services.registry import find_driver, list_parts
 from hacore_lab.testing import ServiceCalls
 
 DriverCall: TypeAlias = Callable[..., Any]

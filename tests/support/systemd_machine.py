@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.services import Config, ServiceError
+from hacore.core.operations.driver import Config, ServiceError
 from tests.support.needs import check_needs, needs, report_missing
 
 ROOT = Path(__file__).parents[2]
@@ -51,7 +51,7 @@ NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 DRIVER = """
 import json, sys, msgspec
 from pathlib import Path
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore_lab.testing import ServiceCalls
 for line in sys.stdin:
     do, sid, *arguments = json.loads(line)

@@ -6,8 +6,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from hacore.core.evidence.observations import Observations
-from hacore.services import Config, ServiceDriver, Starters, TypeSettings, Uses
+from hacore.core.operations.driver import Config, ServiceDriver, Starters, Uses
 from hacore.services.proc import ProcessDriver
+from hacore.services.settings import TypeSettings
 
 
 class SiteSettings(TypeSettings, frozen=True):

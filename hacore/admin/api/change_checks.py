@@ -67,7 +67,7 @@ def without_place(*_: str) -> AbstractContextManager[object]:
 
 def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
     """Raise InvalidInputError unless the type of the service accepts what is new or changed."""
-    from hacore.services import validate
+    from hacore.admin.api.service_configs import validate
 
     def has_changed(*fields: str) -> bool:
         return old is None or any(getattr(new, name) != getattr(old, name) for name in fields)
@@ -261,7 +261,8 @@ def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
     """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
     from hacore.admin.api.agent_meta_data import check_parameters
-    from hacore.services import drbd, list_parts
+    from hacore.services import drbd
+    from hacore.services.registry import list_parts
 
     before = {}
     if old:
@@ -281,8 +282,8 @@ def check_new_service(
     home: Path, node: str, sid: str, resource: Resource, nodes: Collection[str]
 ) -> tuple[Condition, ...]:
     """Return the warnings of this machine's node. Raises RefusedError if it would refuse the service."""
+    from hacore.core.operations.driver import NoSuchServiceError, StartRefusedError
     from hacore.node.reports.collectors import find_missing
-    from hacore.services import NoSuchServiceError, StartRefusedError
 
     risk = ""
     try:
@@ -311,7 +312,7 @@ class _Couplings:
     """Finds the managed services that this node's configuration ties to each other, without comparing all pairs."""
 
     def __init__(self, configured: Mapping[str, Resource], home: Path, node: str) -> None:
-        from hacore.services import list_exclusive_uses
+        from hacore.services.registry import list_exclusive_uses
 
         self._reasons: defaultdict[str, dict[str, str]] = defaultdict(dict)
         """By service, and by the other service."""
@@ -373,8 +374,8 @@ def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]
 
 def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
     """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
-    from hacore.services import list_parts
     from hacore.services.libvirt.guest_advice import read_disks
+    from hacore.services.registry import list_parts
 
     disks = {}
     for sid, resource in resources.items():

@@ -205,7 +205,7 @@ def check_setting(name: str, value: JSON) -> None:
 
 
 def _parse_service(sid: str, entry: JSON) -> Resource:
-    from hacore.services import validate
+    from hacore.admin.api.service_configs import validate
 
     table = _get_table({sid: entry}, sid, "services")
     _check_keys(table, ("node", *SERVICE_KEYS), "services", sid)

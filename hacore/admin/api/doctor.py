@@ -20,6 +20,7 @@ from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
+from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -29,7 +30,6 @@ from hacore.node.reports.collectors import find_missing
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
-from hacore.services import ServiceError
 from hacore.services.engines import check_starters
 from hacore.services.local_host import open_service
 

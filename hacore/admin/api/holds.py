@@ -31,7 +31,7 @@ def check_holds(sid: str, resource: Resource) -> None:
 
     Only the words of the line itself count. What a script creates is found when it starts, and is a warning.
     """
-    from hacore.services import list_parts
+    from hacore.services.registry import list_parts
 
     for name in resource.holds:
         _check_address(sid, name)
@@ -55,7 +55,8 @@ def _check_address(sid: str, name: str) -> None:
 
 def _list_command_lines(part: Part) -> Iterator[str]:
     """Yield the command of a ``proc``, or the commands that this machine has for a unit. Raises ServiceError."""
-    from hacore.services import list_exclusive_uses, systemctl
+    from hacore.services import systemctl
+    from hacore.services.registry import list_exclusive_uses
 
     if part.sid.startswith("proc:"):
         command = part.config.get("command", "")

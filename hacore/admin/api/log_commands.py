@@ -13,8 +13,7 @@ from hacore.core.errors import HacoreError
 from hacore.core.operations.driver import Config, Inspectable
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.stores import StoreError
-from hacore.services import list_parts
-from hacore.services.registry import find_driver
+from hacore.services.registry import find_driver, list_parts
 
 
 def find_log_commands(

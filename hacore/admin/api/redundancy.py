@@ -128,8 +128,8 @@ def check_redundancy(
 
 
 def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:
-    from hacore.services import list_parts
     from hacore.services.ocf import agent_id, locate_agent
+    from hacore.services.registry import list_parts
 
     parts = (part for sid, resource in services.items() for part in list_parts(sid, resource.config))
     missing = {agent_id(*part) for part in parts if part.sid.startswith("ocf:") and not locate_agent(*part).exists()}

@@ -424,7 +424,7 @@ def _drop_service(sid: str, old: Configuration) -> Configuration:
 
 
 def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
-    from hacore.services import stop_timeout_s
+    from hacore.admin.api.service_configs import stop_timeout_s
 
     def disable(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_configured(old.services, sid)

@@ -108,7 +108,7 @@ def _set_path(config: dict[str, JSON], path: list[str], value: JSON) -> None:
 
 def changed_start_settings(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> tuple[str, ...]:
     """Return the names of the settings that differ and take effect only when the service starts."""
-    from hacore.services import split_config
+    from hacore.core.operations.driver import split_config
 
     before, after = split_config(old)[0], split_config(new)[0]
     return tuple(sorted(key for key in {*before, *after} if before.get(key) != after.get(key)))

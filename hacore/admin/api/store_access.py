@@ -57,9 +57,9 @@ def has_cluster(directory: Path) -> bool:
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
     """Return the driver's description. The drivers are imported on first use, so that other commands start quickly."""
-    from hacore import services
+    from hacore.services import registry
 
-    return services.describe_service(sid, config)
+    return registry.describe_service(sid, config)
 
 
 def read(store: Store) -> Snapshot:

@@ -197,12 +197,17 @@ Examples:
 """
 
 
+GROUP_USAGE = (
+    "group:NAME  services of the other types, which start in order and move together",
+    "              --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member",
+)
+
+
 class TypeListingCommand(click.Command):
     """Its help lists the installed types of service, whose drivers are imported only when the help is shown."""
 
     @property
     def help(self) -> str | None:
-        from hacore.services.group import GROUP_USAGE
         from hacore.services.registry import SERVICE_TYPES
 
         usages = sorted([GROUP_USAGE, *(driver.usage for driver in SERVICE_TYPES.load_all()[0].values())])

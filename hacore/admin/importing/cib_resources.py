@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters
+from hacore.admin.api.service_configs import validate
 from hacore.admin.importing.cib_document import (
     INFINITY,
     Cib,
@@ -22,7 +23,6 @@ from hacore.admin.importing.cib_document import (
 )
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
-from hacore.services import validate
 
 CLONE_TAGS = ("clone", "master", "master_slave")
 UNIT_CLASSES = {"systemd", "service", "lsb"}

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from hacore.admin.api.service_configs import validate
 from hacore.admin.importing.pve_files import (
     GUEST_DIRECTORIES,
     RULE_KINDS,
@@ -32,7 +33,6 @@ from hacore.core.documents.rules import (
 from hacore.core.documents.schema import CLUSTER_SETTINGS, PAIR_SIZE, SERVICE_SETTINGS, check_node, check_sid, dump
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
-from hacore.services import validate
 
 GENERAL_DIFFERENCES = (
     "Proxmox's own commands and web interface do not reach hacore: start, stop and move these guests with hacore.",

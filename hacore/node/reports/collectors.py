@@ -31,7 +31,7 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.evidence.detached_parts import assign_roles
-from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError
+from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError, ServiceError
 from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem
 from hacore.linux.clock import now_s, time_of_day_s
@@ -44,7 +44,6 @@ from hacore.node.reports.softdog_fallback import HARDWARE_MARK, is_hardware_miss
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
 from hacore.node.watchdogs import watchdog_info
-from hacore.services import ServiceError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
 

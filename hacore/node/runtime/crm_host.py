@@ -26,7 +26,7 @@ from hacore.node.history.observer import DaemonObserver
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.lease_messages import LeaseServer
 from hacore.node.runtime.timing_watch import TimingWatch
-from hacore.services import describe_service
+from hacore.services.registry import describe_service
 
 MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0

@@ -12,12 +12,11 @@ from hacore.core.daemons import replica_runs
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import REPLICAS_REPORT, ReplicaReport
 from hacore.core.errors import RefusedError
-from hacore.core.operations.driver import Part, Replicated
+from hacore.core.operations.driver import NotInstalledError, Part, Replicated, StartRefusedError
 from hacore.core.protocol.requests import EmitEvent, Handlers
 from hacore.node.reports.collectors import Collector, make_problem
 from hacore.node.runtime.replica_claims import run_on_store
 from hacore.node.stores import Store
-from hacore.services import NotInstalledError, StartRefusedError
 from hacore.services.execution import pause
 from hacore.services.local_host import open_service
 from hacore.services.registry import find_driver

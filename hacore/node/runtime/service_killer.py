@@ -16,6 +16,7 @@ from pathlib import Path
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.core.evidence.reset import find_reset_reasons, list_declarations
+from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.linux import procfs
@@ -24,7 +25,6 @@ from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SeenStorage
 from hacore.linux.tasks import BackgroundTask, Task
 from hacore.node.runtime.workers import Workers
-from hacore.services import Config, ServiceError
 from hacore.services.execution import OperationThread
 from hacore.services.execution.helper_process import Orphans, find_commands
 from hacore.services.local_host import LocalHost

@@ -14,15 +14,15 @@ from functools import partial
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.evidence.verdicts import UNKNOWN, judge
-from hacore.core.operations.driver import Part
+from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
 from hacore.linux.tasks import TaskRunner
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
-from hacore.services import ServiceError, create_driver
 from hacore.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
+from hacore.services.local_host import LocalHost
 
 
 class ServiceFinder:
@@ -132,7 +132,7 @@ class CopyFinder(CopySearch):
         """Whether any node on this machine would find the same instance, as with a unit or an address."""
         if not self.shares_machine:
             return False
-        stranger = create_driver(part.sid, self.workers.home / NO_NODE, NO_NODE)
+        stranger = LocalHost(self.workers.home / NO_NODE, NO_NODE).get_driver(part.sid)
         seen = judge(part.sid, stranger.glance(*part))
         if seen.is_present or seen.works.answer is UNKNOWN:  # in doubt, it is the instance of another node
             return True

@@ -14,7 +14,7 @@ from typing import Any
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker, find_detection_s
-from hacore.core.operations.driver import Part
+from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
@@ -42,9 +42,9 @@ from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
 from hacore.node.reports.worker_progress import GroupProgress, is_hanging
 from hacore.node.trace.recorder import Trace
-from hacore.services import ServiceError, describe_service
 from hacore.services.execution import OperationThread, await_turn, raise_if_cancelled
 from hacore.services.local_host import LocalHost
+from hacore.services.registry import describe_service
 
 
 class Workers(LocalHost):

@@ -19,11 +19,9 @@ _encode = json.JSONEncoder(sort_keys=True, separators=(",", ":"), allow_nan=Fals
 class UnstorableValueError(ArgumentError):
     """A value that cannot be stored; the message shows where it is and why."""
 
-    def __init__(self, place: Iterable[object], reason: str, text: str = "") -> None:
+    def __init__(self, place: Iterable[object], reason: str) -> None:
         steps = (ascii(step)[1:-1] if isinstance(step, str) else str(step) for step in place)
         super().__init__(f"{' '.join(steps)}: {reason}")
-        self.text = text
-        """The text that cannot be stored, if it is one."""
 
 
 def encode_key(key: str) -> bytes:
@@ -78,7 +76,7 @@ def _refuse_unusable_text(text: str, place: tuple[object, ...]) -> str:
     usable = _escape_unusable_text(text, place)
     if usable != text:
         reason = "contains a NUL character" if "\0" in text else "is not UTF-8 text"
-        raise UnstorableValueError(place, f"{text!a} {reason}", text)
+        raise UnstorableValueError(place, f"{text!a} {reason}")
     return text
 
 

@@ -29,6 +29,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.linux.procfs import read_attribute
 from hacore.node.watchdogs.watchdog_info import (
     SOFTDOG_IDENTITY,
     SOFTDOG_WARNING,
@@ -328,18 +329,14 @@ def open_trusted(path: Path, timeout_s: float) -> LinuxWatchdog:
 
 
 def _is_virtual_machine(root: Path) -> bool:
-    try:
-        return re.search(r"^flags\s*:.*\bhypervisor\b", (root / "proc/cpuinfo").read_text(), re.MULTILINE) is not None
-    except OSError:
-        return False
+    return re.search(r"^flags\s*:.*\bhypervisor\b", read_attribute(root / "proc/cpuinfo"), re.MULTILINE) is not None
 
 
 def _find_harmful_option(watchdog: WatchdogInfo) -> str:
     """Return the option of the driver's module that keeps the watchdog from resetting the machine."""
     if watchdog.driver == "ipmi_watchdog":
-        with suppress(OSError):
-            action = (watchdog.root / "sys/module/ipmi_watchdog/parameters/action").read_text().strip()
-            return "action=none" if action == "none" else ""
+        action = read_attribute(watchdog.root / "sys/module/ipmi_watchdog/parameters/action")
+        return "action=none" if action == "none" else ""
     if watchdog.is_softdog:  # its options are in the kernel's log only, from which they disappear at some time
         _, found, options = "".join(_read_kernel_log(watchdog.root)).rpartition("softdog: initialized.")
         if found and (option := HARMFUL_SOFTDOG_OPTION.search(options)):

@@ -151,6 +151,12 @@ class ProcessResult:
         lines = (self.errors.strip() or self.output.strip()).splitlines()
         return f"{lines[-1].strip()} (exit code {self.code})" if lines else f"exit code {self.code}"
 
+    def require_success(self, subject: str) -> str:
+        """Return its output. Raises :class:`ServiceError` with the subject and the reason, if it has failed."""
+        if self.code != 0:
+            raise ServiceError(f"{subject}: {self.reason}")
+        return self.output
+
 
 def run(
     sid: str,

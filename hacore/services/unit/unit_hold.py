@@ -10,7 +10,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection
 
-from hacore.core.operations.driver import ServiceError
 from hacore.services import systemctl
 from hacore.services.execution.helper_process import run
 
@@ -29,8 +28,7 @@ def _create_hold(sid: str, unit: str) -> None:
     options = (f"--unit={name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
     order = (f"--property=After={unit}", f"--property=Before={HACORE_UNIT}", "--remain-after-exit")
     result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S, {})
-    if result.code != 0:
-        raise ServiceError(f"{sid}: {unit} may be stopped out of order at a shutdown; systemd-run: {result.reason}")
+    result.require_success(f"{sid}: {unit} may be stopped out of order at a shutdown; systemd-run")
 
 
 def release(sid: str, units: Collection[str]) -> None:

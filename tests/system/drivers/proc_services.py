@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
 
 SID = "proc:web"

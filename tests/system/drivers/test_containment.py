@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.agent_meta_data import check_parameters
-from hacore.services import Config, ServiceError, validate
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import Config, ServiceError
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine

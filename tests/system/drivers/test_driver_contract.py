@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hacore.services import Config
+from hacore.core.operations.driver import Config
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.support.systemd_machine import SystemdMachine

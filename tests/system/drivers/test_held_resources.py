@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from hacore.services import ServiceError, ocf
+from hacore.core.operations.driver import ServiceError
+from hacore.services import ocf
 from hacore.services.held_resources import MountCheck
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls

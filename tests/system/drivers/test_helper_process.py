@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.operations.driver import ServiceError
 from hacore.linux.priority import raise_priority
-from hacore.services import ServiceError
 from hacore.services.execution import helper_process
 from hacore.services.execution.helper_process import ProcessResult
 from tests.support.needs import needs_priority

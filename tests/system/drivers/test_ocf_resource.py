@@ -13,9 +13,11 @@ from typing import Any
 import pytest
 
 from hacore.admin.api.agent_meta_data import check_parameters
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import process_search
 from hacore.linux.control_group import find_cgroup
-from hacore.services import Config, ServiceError, ocf, validate
+from hacore.services import ocf
 from hacore.services.execution import helper_process
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls

@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from hacore.services import Config
+from hacore.core.operations.driver import Config
 from tests.support.needs import needs
 from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine, needs_systemd
 

@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
+from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.node.reports import service_logs
 from hacore.node.reports.service_logs import cap_logs
-from hacore.services import ServiceError, service_processes
+from hacore.services import service_processes
 from hacore.services.proc import ProcessDriver
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search
-from hacore.services import ServiceError, proc
+from hacore.services import proc
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (

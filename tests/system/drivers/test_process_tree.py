@@ -13,7 +13,7 @@ import pytest
 
 from hacore.linux import procfs
 from hacore.linux.procfs import Process, TreeKill, descendants, read_process
-from hacore_lab.local.process_kills import kill_descendants, kill_marked
+from hacore_lab.local.process_kills import finish_kill, kill_descendants, kill_marked
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
@@ -99,7 +99,7 @@ def find_marked(value: Path) -> list[int]:
 
 
 def kill_tree(pid: int, timeout_s: float = 5.0) -> None:
-    TreeKill.of_tree(pid).finish(timeout_s, "the tree")
+    finish_kill(TreeKill.of_tree(pid), timeout_s, "the tree")
 
 
 def test_daemonised_grandchildren_die_and_a_bystander_lives(start: Start, tmp_path: Path) -> None:

@@ -10,9 +10,9 @@ import pytest
 from hacore.admin.api.change_checks import check_new_service
 from hacore.core.documents.schema import Resource
 from hacore.core.errors import RefusedError
+from hacore.core.operations.driver import MoveFailedError, ServiceError
 from hacore.core.protocol.requests import Busy
 from hacore.proxmox import guests
-from hacore.services import MoveFailedError, ServiceError
 from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster
 
 __all__ = ["proxmox_cluster"]

@@ -13,15 +13,16 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.api.service_configs import validate
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
+from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import Job, Spawn
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests
-from hacore.services import ServiceError, validate
 from hacore.services.execution import helper_process
 from hacore.services.local_host import open_service
 from hacore_lab.testing import ServiceCalls

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.operations.driver import ServiceError
 from hacore.linux import procfs
 from hacore.linux.procfs import read_file
-from hacore.services import ServiceError, systemctl
+from hacore.services import systemctl
 from hacore.services.execution import helper_process
 from hacore.services.unit import KILL_WAIT_S
 from hacore_lab.testing import ServiceCalls

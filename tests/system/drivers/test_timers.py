@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from tests.support.needs import needs
 from tests.support.systemd_machine import UNITS, SystemdMachine, needs_systemd
 from tests.system.drivers.test_systemd_resource import has_process, is_running, shared_machine, wait_for_state

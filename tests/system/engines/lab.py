@@ -124,7 +124,7 @@ class EngineMachine(LabMachine):
         """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""
         return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
 from pathlib import Path
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore_lab.testing import ServiceCalls
 try:
     print(repr(ServiceCalls(Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))

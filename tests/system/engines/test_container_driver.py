@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hacore.services import Config, ServiceError
+from hacore.core.operations.driver import Config, ServiceError
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine, read_details

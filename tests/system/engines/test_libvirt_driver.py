@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore.services.execution import wait_until
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.services import Config
+from hacore.core.operations.driver import Config
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
 pytestmark = LAB_MARKS

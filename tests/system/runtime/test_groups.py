@@ -12,6 +12,7 @@ import pytest
 from hacore.core.documents.checks import is_usable
 from hacore.core.documents.schema import Resource
 from hacore.core.operations import jobs
+from hacore.core.operations.driver import Config, join_config, split_config
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.linux.clock import now_s
 from hacore.node.reports import worker_progress
@@ -19,7 +20,6 @@ from hacore.node.runtime import workers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import ServiceFinder
 from hacore.node.trace.recorder import Trace
-from hacore.services import Config, join_config, split_config
 from hacore_lab.local.process_kills import remove_empty_cgroups
 from tests.support.waiting import wait_until
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
 from hacore.linux.clock import now_s
 from hacore.linux.process_search import find_process
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
-from hacore.services import Config
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.store_locations import becomes_true

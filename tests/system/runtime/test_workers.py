@@ -12,13 +12,13 @@ import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.operations import jobs
-from hacore.core.operations.driver import with_timeouts_of
+from hacore.core.operations.driver import split_config, with_timeouts_of
 from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
 from hacore.linux.process_search import find_process
 from hacore.node.reports import worker_progress
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
-from hacore.services import footprint, local_host, split_config
+from hacore.services import footprint, local_host
 from hacore.services.proc import ProcessDriver
 from tests.support.store_locations import becomes_true
 

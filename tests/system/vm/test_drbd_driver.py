@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hacore.services import ServiceError, StartRefusedError
+from hacore.core.operations.driver import ServiceError, StartRefusedError
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.system.vm.drbd_lab import LAB_MARKS, MAX_WAIT_S, SHELL_PORT, Lab, Server, wait_for
 
@@ -17,7 +17,7 @@ pytestmark = LAB_MARKS
 SID = "drbd:shop"
 DRIVER = """
 import os, pathlib, pickle, sys
-from hacore.services import ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore_lab.testing import ServiceCalls
 while True:
     method, sid, *arguments = pickle.load(sys.stdin.buffer)

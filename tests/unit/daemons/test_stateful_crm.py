@@ -16,7 +16,7 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.protocol import requests
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import JSON, LeaseMessage, PowerOutcome
-from hacore.services import describe_service
+from hacore.services.registry import describe_service
 from tests.unit.daemons.faulty_host import (
     ROUNDING_S,
     Fault,

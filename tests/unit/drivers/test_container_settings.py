@@ -2,7 +2,9 @@
 
 import pytest
 
-from hacore.services import Config, ServiceError, list_exclusive_uses, validate
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import Config, ServiceError
+from hacore.services.registry import list_exclusive_uses
 
 
 @pytest.mark.parametrize(

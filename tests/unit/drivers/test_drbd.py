@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from hacore.services import ServiceError, StartRefusedError, drbd, validate
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import ServiceError, StartRefusedError
+from hacore.services import drbd
 from hacore.services.drbd import DrbdDriver
 from hacore_lab.testing import ServiceCalls
 

@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.services import Config, describe_service, list_exclusive_uses
+from hacore.core.operations.driver import Config
+from hacore.services.registry import describe_service, list_exclusive_uses
 
 
 def have_conflict(first: str, second: str) -> bool:

@@ -13,9 +13,11 @@ from typing import TypeAlias
 import pytest
 
 from hacore.admin.api.machine_checks import check_service_types
+from hacore.admin.api.service_configs import validate
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
 from hacore.core.evidence.verdicts import Context
+from hacore.core.operations.driver import DriverUnavailableError, ServiceError
 from hacore.core.operations.service import Service, find_survivor, kill_service
 from hacore.core.protocol.requests import (
     CollectOutcomes,
@@ -36,9 +38,8 @@ from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.plugins import Plugins
-from hacore.services import DriverUnavailableError, ServiceError, describe_service, find_driver, validate
 from hacore.services.local_host import LocalHost
-from hacore.services.registry import SERVICE_TYPES
+from hacore.services.registry import SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
 from tests.unit.cli.conftest import cluster
@@ -48,7 +49,7 @@ __all__ = ["cluster"]
 
 HOWTO = Path(__file__).parents[3] / "docs/howto/service-type.md"
 DISK = """
-from hacore.services import Uses
+from hacore.core.operations.driver import Uses
 from hacore.services.proc import ProcessDriver
 class Plugin(ProcessDriver):
     usage, is_identified_by_config = ("disk:NAME   a disk",), True
@@ -69,7 +70,7 @@ from contextlib import suppress
 from hacore.node.runtime.programs import run_program
 with suppress(SystemExit):  # it ends after its imports: there is no cluster
     run_program(["-C", "absent", *sys.argv[1:], "--init", str(os.getppid())])
-from hacore.services import find_driver
+from hacore.services.registry import find_driver
 sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """
 

@@ -9,8 +9,10 @@ from typing import Any
 
 import pytest
 
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import ServiceError
 from hacore.linux import file_locks
-from hacore.services import ServiceError, create_driver, validate
+from hacore.services.local_host import LocalHost
 from hacore.services.proc import START_STOP_BYTE, ProcessDriver
 from hacore.services.service_processes import LAUNCH_BYTE
 from hacore_lab.testing import ServiceCalls
@@ -19,9 +21,9 @@ SID = "proc:web"
 
 
 def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
-    assert isinstance(create_driver(SID, tmp_path, "node1"), ProcessDriver)
+    assert isinstance(LocalHost(tmp_path, "node1").get_driver(SID), ProcessDriver)
     with pytest.raises(ServiceError, match=r"db:1: unknown type 'db' \(known: container, ct, .*, unit, vm\)"):
-        create_driver("db:1", tmp_path, "node1")
+        LocalHost(tmp_path, "node1").get_driver("db:1")
 
 
 # ------------------------------------------------------------------------------------------------- the lock

@@ -5,8 +5,10 @@ from typing import Annotated
 import pytest
 from msgspec import Meta
 
-from hacore.services import Config, ServiceError, TypeSettings, list_exclusive_uses, validate
-from hacore.services.settings import Seconds
+from hacore.admin.api.service_configs import validate
+from hacore.core.operations.driver import Config, ServiceError
+from hacore.services.registry import list_exclusive_uses
+from hacore.services.settings import Seconds, TypeSettings
 
 
 class ExampleSettings(TypeSettings, frozen=True):

@@ -34,7 +34,7 @@ from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore.core.protocol.table import CompiledTable, Match
-from hacore.services import describe_service
+from hacore.services.registry import describe_service
 
 NODES = ("n1", "n2", "n3")
 MASTER_NODE = "n3"

@@ -24,7 +24,7 @@ from hacore.core.manager import dry_run as module
 from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import Plan, with_documents
 from hacore.core.protocol.requests import Snapshot
-from hacore.services import describe_service
+from hacore.services.registry import describe_service
 from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState
 from tests.unit.manager.cluster_strategies import clusters
 

@@ -1,0 +1,42 @@
+"""What operators' commands derive from a service's configuration alone: whether it is valid, and its stop timeout."""
+
+from __future__ import annotations
+
+from hacore.core.operations.driver import Config, ServiceError, find_stop_timeout_s
+from hacore.services.group import is_group, list_members, name_member
+from hacore.services.registry import find_driver, list_parts
+
+
+def stop_timeout_s(sid: str, config: Config) -> float:
+    """Return how long the service may take to stop before it is killed, unless a request sets another timeout.
+
+    Raises :class:`ServiceError`.
+    """
+    return sum(find_stop_timeout_s(find_driver(part.sid), part.config) for part in list_parts(sid, config))
+
+
+def validate(sid: str, config: Config) -> None:
+    """Raise :class:`ServiceError`, with a one-line message, if ``sid`` with ``config`` could never be started."""
+    if not is_group(sid):
+        find_driver(sid).validate(sid, config)
+        return
+    parts = list_parts(sid, config)
+    _check_members(sid, config)
+    for part in parts:
+        try:
+            validate(*part)
+        except ServiceError as problem:
+            advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
+            raise ServiceError(f"{problem}; {advice}") from problem
+
+
+def _check_members(sid: str, config: Config) -> None:
+    """Raise :class:`ServiceError` if two parts have the same name, or a setting belongs to no part."""
+    names = [name_member(part.sid) for part in list_members(sid, config)]
+    if len(set(names)) < len(names):
+        raise ServiceError(f"{sid}: its members need different names after the colon")
+    if unknown := sorted(config.keys() - {"members", *names}):
+        raise ServiceError(
+            f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
+            f"remove the settings of a former member with --set {unknown[0]}="
+        )
