@@ -346,3 +346,33 @@ def test_only_the_stop_of_a_running_required_member_awaits_dependents(
     group = Resource("n1", optional_members=["log"], stopped_members=[member])
     duties = replace(make_duties_with_dependents(LrmStatus(health={"7": health})), configured={"proc:0": group})
     assert duties.awaits_dependents(Job("7", "proc:0", state, {}), 0) == must_wait
+
+
+# ----------------------------------------------------------------------------------------------------- side effects
+
+
+def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> None:
+    record = record_on("n1", "started")
+    appeared = LrmStatus(side_effects={"proc:0": ["mount:/of-another", "mount:/unknown"]})
+    configured = {
+        "proc:0": Resource("n1", holds=["container:own"], dismissed=["mount:/dismissed"]),
+        "proc:1": Resource("n1", holds=["mount:/of-another"]),
+    }
+    duties = replace(node_duties(record, lrm_status=appeared), configured=configured)
+    for job in (duties.make_job("proc:0", record, executed=False, tries=0), *duties.shutdown_jobs):
+        assert job
+        assert (job.holds, job.unrelated) == (("container:own",), ("mount:/dismissed", "mount:/of-another"))
+
+
+def test_search_for_a_new_service_includes_what_it_holds() -> None:
+    configured = {"proc:0": Resource("n2", holds=["container:own"])}
+    (job,) = replace(node_duties(record_on("n2", "new")), configured=configured).services_to_find
+    assert job.holds == ("container:own",)
+
+
+@pytest.mark.parametrize("state", ["started", "stopped"])
+def test_side_effect_without_an_owner_requires_a_reset(state: str) -> None:
+    duties = node_duties(record_on("n1", state), lrm_status=LrmStatus(side_effects={"proc:0": ["mount:/srv"]}))
+    (reason,) = duties.list_reset_reasons()
+    assert "mount:/srv" in reason
+    assert replace(duties, configured={"proc:0": Resource("n1", dismissed=["mount:/srv"])}).list_reset_reasons() == ()

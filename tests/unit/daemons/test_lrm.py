@@ -405,6 +405,15 @@ def test_result_is_published_again_after_its_loss_or_a_boot(lrm: LrmBench, key: 
     assert lrm.holds(table.RESULTS_NEW) == is_repeated
 
 
+@pytest.mark.parametrize(("key", "is_kept"), [(machine_key("n1"), False), ("other", True)])
+def test_only_a_boot_withdraws_side_effects(lrm: LrmBench, key: str, is_kept: bool) -> None:
+    lrm.put(OWN_STATUS, LrmStatus("active", side_effects={WEB: ["mount:/srv"]}))
+    lrm.put(key, {})
+    lrm.read()
+    lrm.perform(table.PUBLISH)
+    assert bool(lrm.store[OWN_STATUS].value.get("side_effects")) == is_kept
+
+
 @pytest.mark.parametrize("action", [table.PUBLISH, table.SPAWN_WORKER], ids=str)
 def test_round_is_late_only_after_some_work(lrm: LrmBench, action: Any) -> None:
     lrm.now_s = 103
@@ -515,6 +524,15 @@ def test_moves_give_way_to_stops_when_the_kill_is_near(
     assert lrm.finds(table.STOP_DUE) == is_due
     lrm.daemon.round.is_recovering = True
     assert not lrm.holds(table.STOP_DUE)
+
+
+@pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
+def test_shutdown_drains_instead_of_stopping_a_service_with_a_side_effect(
+    lrm: LrmBench, side_effects: list[str]
+) -> None:
+    lrm.put(OWN_STATUS, LrmStatus("active", side_effects={WEB: side_effects}))
+    lrm.shut_down("failover")
+    assert lrm.holds(table.POLICY_MIGRATE) == bool(side_effects)
 
 
 def test_moves_are_given_up_without_a_target(lrm: LrmBench) -> None:
