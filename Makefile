@@ -165,12 +165,13 @@ constraints: ## Pin the versions of a fresh development install
 	echo '# Made by `make constraints`, from a fresh install of .[dev]; not edited by hand.' > "$$dir/pins" && \
 	"$$dir/bin/pip" freeze --exclude-editable >> "$$dir/pins" && cp "$$dir/pins" constraints.txt
 
-# pip uses one core, so two of them unpack the pinned packages into a new .venv. The last call adds what is still missing.
-UNPACK := grep == constraints.txt | xargs -P 2 -n 28 $(BIN)/pip install $(PIP_QUIETLY) --no-compile --no-deps --ignore-installed
+# uv needs a fifth of pip's time. But it ignores pip's configuration, so pip installs if that names an index or a proxy, or if uv fails.
+PINNED = -e '.[$(EXTRAS)]' -c constraints.txt
+WITH_PIP = $(BIN)/pip install $(PIP_QUIETLY) --no-compile $(PINNED)
+WITH_UV = ! $(BIN)/pip config list | grep -q -e index -e proxy && $(BIN)/pip install $(PIP_QUIETLY) uv -c constraints.txt && \
+	$(BIN)/uv pip install -q --python $(BIN)/python $(PINNED)
 .venv/stamp: EXTRAS := dev
-.venv/stamp: FILL := $(if $(wildcard .venv),,$(UNPACK) &&)
 .venv/run-stamp: EXTRAS := check,diagrams
 .venv/stamp .venv/run-stamp: pyproject.toml constraints.txt
 	@python=$$(tools/need.sh) && echo "Setting up .venv with $$("$$python" --version) ..." && \
-	"$$python" -m venv .venv && $(FILL) $(BIN)/pip install $(PIP_QUIETLY) --no-compile -e '.[$(EXTRAS)]' -c constraints.txt && \
-	touch $@ .venv/run-stamp
+	"$$python" -m venv .venv && { $(WITH_UV) || $(WITH_PIP); } && touch $@ .venv/run-stamp

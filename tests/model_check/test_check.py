@@ -32,6 +32,7 @@ def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Tab
     return {**TABLES, table.name: replace(table, rows=rows)}
 
 
+@pytest.mark.thorough
 def test_safe_tables_pass_and_fired_rows_are_counted() -> None:
     check = explore_config(CONFIGS_BY_NAME["failover"], TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")

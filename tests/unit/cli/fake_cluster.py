@@ -6,7 +6,9 @@ import json
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
@@ -35,12 +37,21 @@ def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
     return {lrm_key(node): status, agent_lock_key(node): Lock(node, 1).to_document()}
 
 
+@cache
+def _make_empty_store() -> bytes:
+    """Return the file of a new store. Tests copy it, because creating one waits for the disk several times."""
+    with TemporaryDirectory() as directory:
+        SqliteStore.create(path := Path(directory, "store.db"))
+        return path.read_bytes()
+
+
 class FakeCluster:
     """A cluster's directory, its documents, and ``hacore -C DIR`` in this process."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        SqliteStore.create(directory / "store.db")
+        (directory / "store.db").touch(0o600, exist_ok=False)
+        (directory / "store.db").write_bytes(_make_empty_store())
         self.store = SqliteStore(directory / "store.db", 10.0)
         self.write(**{MEMBERS: NODES, SETTINGS: {}})
 

@@ -82,6 +82,7 @@ def test_important_events_are_sent_by_mail_and_webhook(
     assert "service_state" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
 
 
+@pytest.mark.thorough
 def test_failed_notifications_and_missing_recipients_are_errors(tmp_path: Path, hook: tuple[int, list[Any]]) -> None:
     (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{hook[0]}/no\n")
     result = run_notify(tmp_path, "--test")
