@@ -120,10 +120,10 @@ def _format_impact(impact: outages.Impact) -> str:
     return f"{len(impact.reset)} reset, {len(impact.interrupted)} interrupted"
 
 
-def export_build(revision: str, directory: Path, *paths: str) -> Path:
-    """Write the packages of a git revision, and these paths, into the directory; return the directory."""
+def export_build(revision: str, directory: Path) -> Path:
+    """Write the packages of a git revision into the directory; return the directory."""
     archive = subprocess.run(
-        ["git", "archive", revision, "hacore*", "pyproject.toml", *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True
+        ["git", "archive", revision, "hacore*", "pyproject.toml"], cwd=ROOT, stdout=subprocess.PIPE, check=True
     )
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     _register_entry_points(directory)

@@ -13,6 +13,19 @@ from hacore.admin.api import node_queries
 from hacore.admin.cli.options import timing_option
 from hacore_lab.local.event_feed import narrate
 
+
+@click.group(short_help="Run a demo or a whole cluster on this machine.")
+def local() -> None:
+    """Run a whole cluster on this machine, to try hacore: nodes are process trees with emulated watchdogs and power.
+
+    \b
+    Examples:
+      hacore local demo                       watch two failovers and an update, in half a minute
+      hacore -C ~/c local up                  run a cluster of three nodes until Ctrl-C
+      hacore -C ~/c local power node1 off     power one of them off
+    """
+
+
 DEMO_HELP = """Show failover on this machine, with three nodes and four services.
 
 \b
@@ -32,7 +45,7 @@ Exit codes: 0 all services were recovered, none ran twice, and none was disturbe
 """
 
 
-@click.command(help=DEMO_HELP, short_help="Show two failovers and an update; check that no service runs twice.")
+@local.command(help=DEMO_HELP, short_help="Show two failovers and an update; check that no service runs twice.")
 @click.option("--keep", type=click.Path(path_type=Path), metavar="DIR", help="Use DIR, and keep traces and logs in it.")
 @click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
 def demo(keep: Path | None, as_json: bool) -> None:
@@ -90,33 +103,17 @@ Examples:
 """
 
 
-@click.group(short_help="Run a demo or a whole cluster on this machine.")
-def local() -> None:
-    """Run a whole cluster on this machine, to try hacore: nodes are process trees with emulated watchdogs and power.
-
-    \b
-    Examples:
-      hacore local demo                       watch two failovers and an update, in half a minute
-      hacore -C ~/c local up                  run a cluster of three nodes until Ctrl-C
-      hacore -C ~/c local power node1 off     power one of them off
-    """
-
-
-local.add_command(demo)
-
-
 @local.command(help=UP_HELP, short_help="Run a local cluster on this machine.")
 @click.option("--nodes", default=3, show_default=True, type=click.IntRange(1, 32), help="Number of nodes.")
 @click.option("--boot", "boot_s", default=2.0, show_default=True, help="Seconds until a stopped node boots again.")
 @timing_option
-@click.option("--json", "as_json", is_flag=True, help="Print events as JSON lines.")
 @click.pass_obj
-def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any], as_json: bool) -> None:
+def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any]) -> None:
     from hacore_lab.local.emulated_cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
         fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})
-        click.echo(json.dumps(event) if as_json else f"{event['t']:.2f}  {event['event']}  {fields}")
+        click.echo(f"{event['t']:.2f}  {event['event']}  {fields}")
 
     run_local_cluster(directory, nodes, timing, boot_s, print_event)
 

@@ -14,14 +14,27 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.cli.options import json_option, needs_extra
-from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, progress_bar
+from hacore.admin.cli.options import FILE, json_option, needs_extra
+from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, print_lines, progress_bar
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
 from hacore_lab.cli.lab_options import no_cache_option, tables_option
 
 if TYPE_CHECKING:
     from model_check.checks.runner import Job
+
+
+@click.group(short_help="Draw, model-check and prove the protocol's tables.")
+def protocol() -> None:
+    """Draw, model-check and prove the tables that the daemons run.
+
+    \b
+    Examples:
+      hacore protocol check --quick           model-check and prove the protocol
+      hacore protocol diagram                 draw the tables into diagrams/
+      hacore tables                           read them as text
+    """
+
 
 CHECK_HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
@@ -67,7 +80,7 @@ error.
 """
 
 
-@click.command(help=CHECK_HELP, short_help="Check the protocol: explore, prove, TLC.")
+@protocol.command(help=CHECK_HELP, short_help="Check the protocol: explore, prove, TLC.")
 @click.option("--quick", "level", flag_value="quick", help="Run the checks that take about half a minute.")
 @click.option("--long", "level", flag_value="long", help="Run all checks.")
 @tables_option("--tables", "path", metavar="FILE", help="Check the tables in FILE instead of hacore's.")
@@ -80,8 +93,8 @@ error.
 @no_cache_option
 @click.option("--quiet", "-q", is_flag=True, help="Print only the checks that fail, and a summary.")
 @json_option
-@click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Also write JUnit XML.")
-@click.option("--html", type=click.Path(dir_okay=False, path_type=Path), help="Also write an HTML report.")
+@click.option("--junit", type=FILE, help="Also write JUnit XML.")
+@click.option("--html", type=FILE, help="Also write an HTML report.")
 @click.option("--github", is_flag=True, help="Also print workflow annotations for GitHub.")
 def check(
     *,
@@ -137,7 +150,7 @@ def check(
     if html:
         html.write_text(as_html(done, about, tables()), encoding="utf8")
     if github:
-        click.echo("\n".join(formats.as_github(done)))
+        print_lines(formats.as_github(done))
     raise SystemExit(int(worst_verdict(done)))
 
 
@@ -171,7 +184,7 @@ DIAGRAMS = Path("diagrams")
 UP_TO_DATE = "all files are up to date"
 
 
-@click.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
+@protocol.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
 @click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
 def diagram(check: bool) -> None:
     with needs_extra("diagrams"):
@@ -179,10 +192,10 @@ def diagram(check: bool) -> None:
     if check:
         stale = stale_files(TABLES.values(), DIAGRAMS)
         verdict = f"{DIAGRAMS} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
-        click.echo("\n".join([*stale, verdict]))
+        print_lines([*stale, verdict])
         raise SystemExit(1 if stale else 0)
     changed = [str(path) for path in generate(TABLES.values(), DIAGRAMS)]
-    click.echo("\n".join(changed) or UP_TO_DATE)
+    print_lines(changed or [UP_TO_DATE])
 
 
 MUTANTS_HELP = """\
@@ -204,7 +217,7 @@ Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exi
 """
 
 
-@click.command(help=MUTANTS_HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
+@protocol.command(help=MUTANTS_HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
 @click.option("--row", metavar="ROW", help="Test all mutants of this row, and show the runs that kill them.")
 @needs_extra("check")
 def mutants(row: str | None) -> None:
@@ -273,7 +286,7 @@ Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an u
 """
 
 
-@click.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
+@protocol.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
 @click.argument("rows", nargs=-1, metavar="[ROW]...")
 @click.option("--why", is_flag=False, flag_value="", metavar="[NAME]", help="Analyse weakened protocols instead.")
 @click.option(
@@ -302,12 +315,7 @@ def prove(
         raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
     if why is not None:
         raise SystemExit(_explain(why))
-    raise SystemExit(_prove(rows, timeout_s, smtlib, quiet=quiet, no_cache=no_cache, as_json=as_json))
 
-
-def _prove(
-    rows: tuple[str, ...], timeout_s: float, smtlib: Path | None, *, quiet: bool, no_cache: bool, as_json: bool
-) -> int:
     from model_check.cache import ResultCache
     from model_check.checks.unmodelled_rows import check_unmodelled_rows
     from model_check.proof.induction import prove_all
@@ -337,7 +345,7 @@ def _prove(
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s, check_unmodelled_rows(TABLES).problem)
     print_answer(summary.as_json(), [str(summary)], as_json)
-    return int(summary.verdict)
+    raise SystemExit(int(summary.verdict))
 
 
 def _explain(name: str) -> int:
@@ -377,22 +385,6 @@ def _explain_deviation(name: str) -> int:
     return int(found.verdict)
 
 
-@click.group(short_help="Draw, model-check and prove the protocol's tables.")
-def protocol() -> None:
-    """Draw, model-check and prove the tables that the daemons run.
-
-    \b
-    Examples:
-      hacore protocol check --quick           model-check and prove the protocol
-      hacore protocol diagram                 draw the tables into diagrams/
-      hacore tables                           read them as text
-    """
-
-
-for _command in (diagram, check, prove, mutants):
-    protocol.add_command(_command)
-
-
 TABLES_HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
 
 The first row of a state whose guard holds fires. A row shows its id, the next state (`-`: unchanged), the guard (`&`
@@ -417,7 +409,7 @@ def tables(name: str | None, as_json: bool) -> None:
         return
     shown = [TABLES[name]] if name else TABLES.values()
     for table in shown:
-        click.echo("\n".join(format_table(table)))
+        print_lines(format_table(table))
 
 
 def format_table(table: Table) -> Iterator[str]:

@@ -2,42 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hacore.admin.cli.options import needs_extra
 from hacore.admin.cli.output import format_columns
 from hacore.core.protocol.durations import Timing
 
-if TYPE_CHECKING:
-    from model_check.proof.synthesise import Synthesis
-
 
 @needs_extra("check")
-def describe_minimum(timing: Timing, fixed: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    """Return the shortest safe timeouts for ``timing``, as JSON and as lines. The values in ``fixed`` are kept."""
+def describe_minimum(timing: Timing, fixed: dict[str, Any]) -> list[str]:
+    """Return the lines about the shortest safe timeouts for ``timing``. The values in ``fixed`` are kept."""
     from model_check.proof.synthesise import INPUT_SETTINGS, synthesise
 
     synthesis = synthesise({**{name: getattr(timing, name) for name in INPUT_SETTINGS}, **fixed})
-    return _minimum_report(timing, synthesis), _format_minimum(timing, synthesis)
-
-
-def _minimum_report(timing: Timing, synthesis: Synthesis) -> dict[str, Any]:
-    """Return the minimum timeouts, also as exact fractions, and the ones that hacore uses."""
-    return {
-        "given": {name: getattr(timing, name) for name in synthesis.settings},
-        "reset_s": float(synthesis.reset_s),
-        "pause_s": float(synthesis.pause_s),
-        "minimum": {name: float(value) for name, value in synthesis.minimum.items()},
-        "minimum_exact": {name: str(value) for name, value in synthesis.minimum.items()},
-        "used": {name: getattr(timing, name) for name in synthesis.minimum},
-        "early_takeover": {
-            "lock_ttl_s": float(synthesis.early_takeover.lock_ttl_s),
-            "timeline": [{"at_s": float(at_s), "what": what} for at_s, what in synthesis.early_takeover.moments()],
-        },
-    }
-
-
-def _format_minimum(timing: Timing, synthesis: Synthesis) -> list[str]:
     minima = synthesis.minimum.items()
     rows = [("", name, f"{float(value):.6g}", f"{getattr(timing, name):.6g}") for name, value in minima]
     return [

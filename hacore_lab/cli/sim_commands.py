@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from hacore.admin.cli.options import json_option
-from hacore.admin.cli.output import print_above_bar, print_json, progress_bar
+from hacore.admin.cli.output import print_above_bar, print_lines, progress_bar
 from hacore_lab.cli.lab_options import tables_option, trace_option
 
 if TYPE_CHECKING:
-    from hacore_lab.sim.scenario_format import Scenario
-    from hacore_lab.sim.simulator_core import EventLog
     from hacore_lab.trace_check.checker import TraceCheckResult
 
 CAMPAIGN_PROCESSES = 2
@@ -29,6 +25,12 @@ EXIT_CODES = {
     "operation": EXIT_NOT_CONVERGED,
 }
 """The exit code for each kind of failure, the most severe first."""
+
+
+@click.group(short_help="Simulate clusters: scenarios and random faults.")
+def sim() -> None:
+    """Simulate clusters, in simulated time, with the same daemons and tables as on real nodes."""
+
 
 FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
 
@@ -62,7 +64,7 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
 """
 
 
-@click.command(help=FAULTS_HELP, short_help="Simulate clusters with random faults.")
+@sim.command(help=FAULTS_HELP, short_help="Simulate clusters with random faults.")
 @click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds.")
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
 @click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True)
@@ -75,60 +77,35 @@ Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did no
 @tables_option("--tables", help="Run the tables in this file.")
 @click.option("--shrink", is_flag=True, help="Reduce the first failing seed to a minimal set of faults.")
 @trace_option
-@json_option
-def faults(
-    *,
-    seeds: int,
-    seed: int,
-    tables: Path | None,
-    shrink: bool,
-    trace: Path | None,
-    as_json: bool,
-    **options: Any,
-) -> None:
+def faults(*, seeds: int, seed: int, tables: Path | None, shrink: bool, **options: Any) -> None:
     from hacore_lab.sim.faults.campaign import Campaign
     from model_check.background import background_pool
     from model_check.checks.table_loader import load_tables
 
     options["nodes"] = 2 if options["pair"] else options["nodes"]
-    report = {"first_seed": seed, "seeds": seeds, **options, "tables": str(tables or "")}
     numbers = range(seed, seed + seeds)
-    own_tables = partial(load_tables, tables) if tables else None
-    campaign = Campaign(**options, load_tables=own_tables, trace=trace)
+    campaign = Campaign(**options, load_tables=partial(load_tables, tables) if tables else None)
     if campaign.kinds:
         campaign.check_kinds()
-    if not as_json:
-        click.echo("\n".join(campaign.describe(numbers, str(tables or "hacore"))))
+    print_lines(campaign.describe(numbers, str(tables or "hacore")))
     results = []
     with background_pool(CAMPAIGN_PROCESSES) as pool, progress_bar(seeds) as advance:
         for result in campaign.run(numbers, pool):
             results.append(result)
-            if result.kind and not as_json:
-                print_above_bar(f"seed {result.seed}: {result.kind}: {result.text}")
+            if failure := result.failure:
+                print_above_bar(f"seed {result.seed}: {failure.kind}: {failure.text}")
             advance(f"{len(results)} of {seeds}")
-    failed = sorted((result for result in results if result.kind), key=lambda result: result.seed)
+    failed = {result.seed: result.failure for result in results if result.failure}
+    if shrink and failed:
+        print_lines(campaign.shrink(min(failed)))
+    elif seeds == 1 and failed:
+        click.echo(failed[seed].log)
     hours = sum(result.simulated_s for result in results) / 3600
     idle_hours = sum(result.idle_s for result in results) / 3600
-    cpu_hours = sum(result.cpu_s for result in results) / 3600
-    minimal = {"minimal_faults": campaign.shrink(failed[0].seed)} if shrink and failed else {}
-    if as_json:
-        report |= {"simulated_hours": hours, "idle_hours": idle_hours, "cpu_hours": cpu_hours}
-        print_json({**report, "failed": [asdict(result) for result in failed], **minimal})
-    else:
-        if minimal:
-            click.echo("\n".join(minimal["minimal_faults"]))
-        elif seeds == 1 and failed:
-            click.echo(failed[0].log)
-        rate = f"{hours / cpu_hours:.0f} cluster-hours per CPU hour" if cpu_hours else ""
-        idle = f"{idle_hours:.2f} of them idle and skipped"
-        click.echo(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}; {rate}")
-    failed_kinds = {result.kind for result in failed}
+    idle = f"{idle_hours:.2f} of them idle and skipped"
+    click.echo(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}")
+    failed_kinds = {failure.kind for failure in failed.values()}
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
-
-
-@click.group(short_help="Simulate clusters: scenarios and random faults.")
-def sim() -> None:
-    """Simulate clusters, in simulated time, with the same daemons and tables as on real nodes."""
 
 
 RUN_HELP = """Simulate the scenario in FILE, and print its events.
@@ -148,89 +125,41 @@ and no others run. See docs/simulation.md.
 \b
 Examples:
   hacore sim run failover.json
-  hacore sim run failover.json --seed 7 --events out.jsonl     also write the events to a file
+  hacore sim run failover.json --seed 7 --trace t     with other delays and clocks; also write the traces
 
 \b
 Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not converge.
 """
 
 
-@dataclass
-class RunResult:
-    """The result of a run."""
-
-    scenario: str
-    seed: int
-    ended_s: float = 0.0
-    events: int = 0
-    violation: str = ""
-    not_converged: str = ""
-    log: str = ""
-    """The last log lines before a violation."""
-
-    @property
-    def exit_code(self) -> int:
-        if self.violation:
-            return EXIT_UNSAFE
-        return EXIT_NOT_CONVERGED if self.not_converged else 0
-
-    def summary(self) -> str:
-        if self.violation:
-            return f"SAFETY VIOLATION: {self.violation}"
-        if self.not_converged:
-            return f"DID NOT CONVERGE: {self.not_converged}"
-        return f"ok: {self.events} events in {self.ended_s:.0f} s"
-
-
-sim.add_command(faults)
-
-
 @sim.command(help=RUN_HELP, short_help="Simulate one scenario.")
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Determines delays and clocks.")
-@click.option("--events", "out", type=click.Path(path_type=Path), metavar="OUT", help="Write events as JSON lines.")
 @trace_option
-@json_option
-def run(file: Path, *, seed: int, out: Path | None, trace: Path | None, as_json: bool) -> None:
+def run(file: Path, *, seed: int, trace: Path | None) -> None:
     from hacore_lab.sim.scenario_format import ScenarioError, read_scenario
-    from hacore_lab.sim.simulator_core import format_event
-
-    try:
-        scenario = read_scenario(file)
-        result = RunResult(scenario.name or file.stem, seed)
-        events = _simulate(scenario, result, trace)
-    except ScenarioError as problem:
-        click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
-        sys.exit(2)
-    result.events = len(events.entries)
-    if out:
-        events.write(out)
-    if as_json:
-        print_json({**asdict(result), "ok": result.exit_code == 0})
-    else:
-        for event in events.entries:
-            click.echo(format_event(event))
-        if result.log:
-            click.echo(f"\nThe last log lines:\n{result.log}\n")
-        click.echo(result.summary())
-    sys.exit(result.exit_code)
-
-
-def _simulate(scenario: Scenario, result: RunResult, trace: Path | None) -> EventLog:
     from hacore_lab.sim.scenario_runner import ScenarioRun
+    from hacore_lab.sim.simulator_core import format_event
     from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
     from hacore_lab.sim.trace_writer import write_traces
 
-    scenario_run = ScenarioRun(scenario, result.seed)
     try:
-        with write_traces(scenario_run.sim, trace):
+        scenario_run = ScenarioRun(read_scenario(file), seed)
+    except ScenarioError as problem:
+        click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
+        sys.exit(2)
+    simulator = scenario_run.sim
+    try:
+        with write_traces(simulator, trace):
             scenario_run.run()
     except ViolationError as problem:
-        result.violation, result.log = str(problem), scenario_run.sim.format_log()
+        code, verdict = EXIT_UNSAFE, f"\nThe last log lines:\n{simulator.format_log()}\n\nSAFETY VIOLATION: {problem}"
     except ConvergenceError as problem:
-        result.not_converged = str(problem)
-    result.ended_s = round(scenario_run.sim.now, 3)
-    return scenario_run.sim.events
+        code, verdict = EXIT_NOT_CONVERGED, f"DID NOT CONVERGE: {problem}"
+    else:
+        code, verdict = 0, f"ok: {len(simulator.events.entries)} events in {simulator.now:.0f} s"
+    print_lines([*map(format_event, simulator.events.entries), verdict])
+    sys.exit(code)
 
 
 @click.group(short_help="Verify recorded traces against the protocol.")
@@ -262,9 +191,8 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 @trace.command(help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
 @click.option("--tla", is_flag=True, help="Also check the traces against the specification with TLC.")
-@json_option
 @click.pass_context
-def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json: bool) -> None:
+def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -> None:
     from hacore_lab.trace_check.checker import check as check_traces
     from hacore_lab.trace_check.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError
@@ -278,18 +206,14 @@ def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool, as_json:
         if isinstance(problem, TraceError):
             ctx.exit(2)
         ctx.exit(3 if isinstance(problem, TlcMissingError) else 4)
-    ok = not report.problems and all(result.ok for result in spec_results)
-    if as_json:
-        print_json({**asdict(report), "tla": [asdict(result) for result in spec_results], "ok": ok})
-    else:
-        for violation in report.problems:
-            click.echo(str(violation))
-        for result in spec_results:
-            click.echo(result.summary())
-        refused = sum(not result.ok for result in spec_results)
-        by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
-        click.echo(_summarize_check(report) + by_tlc)
-    ctx.exit(0 if ok else EXIT_UNSAFE)
+    for violation in report.problems:
+        click.echo(str(violation))
+    for result in spec_results:
+        click.echo(result.summary())
+    refused = sum(not result.ok for result in spec_results)
+    by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
+    click.echo(_summarize_check(report) + by_tlc)
+    ctx.exit(EXIT_UNSAFE if report.problems or refused else 0)
 
 
 def _summarize_check(report: TraceCheckResult) -> str:

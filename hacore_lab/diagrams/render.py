@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 import sysconfig
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from html import unescape
 from pathlib import Path
-
-import graphviz
 
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.table import Row, State, Table
@@ -192,13 +191,8 @@ def find_renderer() -> str:
 
 
 def _draw(source: str) -> str:
-    """Run Graphviz. The package graphviz has no parameter for the program, only the variable DOT_BINARY."""
-    command = graphviz.backend.dot_command
-    before, command.DOT_BINARY = command.DOT_BINARY, Path(find_renderer())
-    try:
-        return str(graphviz.Source(source).pipe(format="svg", encoding="utf-8", quiet=True))
-    finally:
-        command.DOT_BINARY = before
+    command = [find_renderer(), "-Kdot", "-Tsvg"]
+    return subprocess.run(command, input=source, capture_output=True, encoding="utf-8", check=True).stdout
 
 
 def _fix_text_widths(svg: str) -> str:

@@ -58,20 +58,20 @@ def run_demo(keep: Path | None, report: Callable[[dict[str, Any]], None]) -> dic
     if keep and any(keep.glob("*")):
         raise RefusedError(f"{keep} is not empty; choose a new directory")
     with tempfile.TemporaryDirectory(prefix="hacore-demo-") as scratch:
-        return Demo((keep or Path(scratch)).resolve(), TIMING, report).run()
+        return Demo((keep or Path(scratch)).resolve(), report).run()
 
 
 class Demo:
     """A demo in ``directory``. ``report`` is called with each event of the timeline."""
 
-    def __init__(self, directory: Path, timing: dict[str, Any], report: Callable[[dict[str, Any]], None]) -> None:
-        self.directory, self.settings, self.report = directory, timing, report
+    def __init__(self, directory: Path, report: Callable[[dict[str, Any]], None]) -> None:
+        self.directory, self.report = directory, report
         self.detector_dir = directory / "overlap_detector"
         self.feed = EventFeed(directory, self.detector_dir, report)
 
     def run(self) -> dict[str, Any]:
         """Inject the faults one after the other, and return the result. Raises HacoreError."""
-        create(self.directory, NODES, self.settings)
+        create(self.directory, NODES, TIMING)
         self.detector_dir.mkdir()
         timing = timing_of(read_settings(self.directory))
         self.store = SqliteStore(store_path(self.directory), 2.0)
@@ -80,7 +80,7 @@ class Demo:
             self._report_title(f"Start three nodes and {len(SERVICES)} services")
             self._wait_or_fail(
                 "all services to start",
-                lambda: set(overlap_detector.running_services(self.detector_dir)) == set(SERVICES),
+                lambda: set(self._find_running()) == set(SERVICES),
             )
             self._wait_or_fail("all services to be reported as running", self._is_settled)
             faults = [self._kill(), self._freeze(), self._update()]
@@ -108,7 +108,7 @@ class Demo:
 
         def kill() -> None:
             # Otherwise the node's main process would restart the daemons, and the services would keep running.
-            os.kill(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"], signal.SIGSTOP)
+            os.kill(self._find_init(node), signal.SIGSTOP)
             for pid in self._daemon_pids(node):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
@@ -134,7 +134,7 @@ class Demo:
         store.close()
 
     def _failover(self, name: str, node: str, fail: Callable[[], None]) -> FaultResult:
-        before = overlap_detector.running_services(self.detector_dir)
+        before = self._find_running()
         others = {sid: location for sid, location in before.items() if location[0] != node}
         began_s = now_s()
         fail()
@@ -144,7 +144,7 @@ class Demo:
             for event in overlap_detector.read_events(self.detector_dir)
             if event["event"] == "up" and event["t"] > began_s
         ]
-        untouched = others.items() <= overlap_detector.running_services(self.detector_dir).items()
+        untouched = others.items() <= self._find_running().items()
         expectation = (
             f"{len(before) - len(others)} service(s) of {node} run elsewhere, {len(others)} other(s) undisturbed"
         )
@@ -154,12 +154,12 @@ class Demo:
         self._wait_or_fail("a node that is back", lambda: len(self._active_nodes()) > 0)
         node = self._node_with_services()
         self._report_title(f"3. update: restart the LRM of {node}, services untouched")
-        before = overlap_detector.running_services(self.detector_dir)
+        before = self._find_running()
         generation = lrm_of(self._read(), node).generation
         began_s = now_s()
-        os.kill(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"], signal.SIGHUP)
+        os.kill(self._find_init(node), signal.SIGHUP)
         done = self._wait_for(lambda: self._is_back(node, generation) and self._is_settled())
-        untouched = overlap_detector.running_services(self.detector_dir) == before
+        untouched = self._find_running() == before
         return FaultResult("update", f"the services of {node} ran on", done and untouched, now_s() - began_s)
 
     # ------------------------------------------------------------------------------------------------- observing
@@ -168,8 +168,12 @@ class Demo:
         answer = self.store.read(("",))
         return Snapshot({}, 0) if isinstance(answer, Unavailable) else answer
 
+    def _find_running(self) -> dict[str, tuple[str, int]]:
+        """Return the node and the pid of each service that really runs."""
+        return overlap_detector.running_services(self.detector_dir)
+
     def _is_evacuated(self, node: str) -> bool:
-        running = overlap_detector.running_services(self.detector_dir)
+        running = self._find_running()
         return set(running) == set(SERVICES) and all(where != node for where, _ in running.values())
 
     def _is_settled(self) -> bool:
@@ -196,14 +200,18 @@ class Demo:
 
     def _node_with_services(self) -> str:
         """Return an active node that runs services."""
-        running = overlap_detector.running_services(self.detector_dir)
+        running = self._find_running()
         return sorted({where for where, _ in running.values()} & set(self._active_nodes()))[-1]
+
+    def _find_init(self, node: str) -> int:
+        """Return the pid of the node's main process."""
+        return int(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"])
 
     def _daemon_pids(self, node: str, kind: str = "") -> list[int]:
         """Return the pids of a node's daemons, found through the process tree."""
-        init = call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"]
+
         kinds = [kind] if kind else ["watchdog", "crm", "lrm"]
-        return [pid for pid in descendants(init) if any(is_daemon(pid, each) for each in kinds)]
+        return [pid for pid in descendants(self._find_init(node)) if any(is_daemon(pid, each) for each in kinds)]
 
     def _wait_for(self, condition: Callable[[], bool]) -> bool:
         until_s = now_s() + WAIT_TIMEOUT_S
@@ -233,7 +241,7 @@ class Demo:
 
     @contextmanager
     def _local_cluster(self) -> Iterator[None]:
-        command = own_command(self.directory, "local", "up", "--boot", str(BOOT_DELAY_S), "--json")
+        command = own_command(self.directory, "local", "up", "--boot", str(BOOT_DELAY_S))
         # These signals end this process like Ctrl-C, so that the cluster is stopped first.
         with handle_signals((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)):
             cluster = subprocess.Popen(command, stdout=subprocess.DEVNULL)

@@ -34,7 +34,7 @@ from typing import Any, NoReturn, TypeAlias
 
 from hacore.admin.api.node_queries import LocalClusterError
 from hacore.admin.machine.first_documents import create
-from hacore.admin.machine.processes import lock_holder_pid
+from hacore.admin.machine.processes import handle_signals, lock_holder_pid
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_private
 from hacore.linux.file_locks import AlreadyRunningError, ProcessLock
@@ -333,24 +333,20 @@ class LocalCluster:
     def _handle_signals(self, selector: selectors.BaseSelector) -> Iterator[None]:
         """Let signals wake the event loop, and count all but SIGCHLD as requests to stop."""
 
-        def count(number: int, _: object) -> None:
+        def count(number: int) -> None:
             if number != signal.SIGCHLD:
                 self._signal_count += 1
 
         receiver, sender = socket.socketpair()
         receiver.setblocking(False)
         sender.setblocking(False)
-        old_handlers = {number: signal.signal(number, count) for number in CLUSTER_SIGNALS}
         old_wakeup_fd = signal.set_wakeup_fd(sender.fileno(), warn_on_full_buffer=False)
         selector.register(receiver, selectors.EVENT_READ, lambda: receiver.recv(4096))
-        try:
-            yield
-        finally:
-            signal.set_wakeup_fd(old_wakeup_fd)
-            for number, handler in old_handlers.items():
-                signal.signal(number, handler)
-            receiver.close()
-            sender.close()
+        with receiver, sender, handle_signals(CLUSTER_SIGNALS, count):
+            try:
+                yield
+            finally:
+                signal.set_wakeup_fd(old_wakeup_fd)
 
     def _stop_if_asked(self, now: float) -> None:
         if self._signal_count and self._stop_by_s is None:

@@ -5,13 +5,13 @@ Its sources are the traces, the emulated hardware and the overlap detector.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 from hacore.linux.clock import now_s
 from hacore_lab.local.overlap_detector import LOG_NAME
+from hacore_lab.trace_check.reader import decode_line
 
 _SENTENCES = {
     ("hardware", "watchdog_reset"): "The watchdog resets {node}, which ends everything on it.",
@@ -69,7 +69,7 @@ class EventFeed:
                 yield {"t": line["t"], "actor": actor, "event": line["event"], "about": fields}
 
     def _new_lines(self, path: Path) -> list[dict[str, Any]]:
-        """Return the complete lines written since the last call."""
+        """Return the lines written since the last call, except those that a killed writer has left incomplete."""
         if not path.exists():
             return []
         offset = self._offsets.get(path, 0)
@@ -80,13 +80,4 @@ class EventFeed:
             text = file.read()
         complete = text[: text.rfind(b"\n") + 1]
         self._offsets[path] = offset + len(complete)
-        return [line for text in complete.splitlines() if (line := _parse_line(text))]
-
-
-def _parse_line(line: bytes) -> dict[str, Any]:
-    """Parse a line; return an empty one if a killed writer has left it incomplete."""
-    try:
-        parsed: dict[str, Any] = json.loads(line)
-    except ValueError:
-        return {}
-    return parsed
+        return [line for text in complete.splitlines() if (line := decode_line(text))]

@@ -24,6 +24,7 @@ import signal
 import struct
 import sys
 import time
+from urllib.parse import quote, unquote
 
 TYPE_CHECKING = False  # typing takes longer to import than everything else here
 if TYPE_CHECKING:
@@ -37,8 +38,6 @@ LOG_NAME = "overlaps.jsonl"
 
 # struct flock (man 2 fcntl_locking): l_type, l_whence, l_start, l_len, l_pid, and padding to the alignment of off_t.
 _FLOCK_FORMAT = "hhqqi0q"
-
-_PLAIN_CHARS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 
 
 # --------------------------------------------------------------------------------------------- reading results
@@ -73,7 +72,7 @@ def running_services(directory: str | os.PathLike[str]) -> dict[str, tuple[str, 
         if name.endswith(".lock"):
             holder = _lock_holder(os.path.join(directory, name))
             if holder:
-                running[_decode_sid(name.removesuffix(".lock"))] = holder
+                running[unquote(name.removesuffix(".lock"))] = holder
     return running
 
 
@@ -111,7 +110,7 @@ def serve(directory: str, sid: str, node: str) -> None:
     """Run as a service until SIGTERM or SIGINT, and log to DIRECTORY/overlaps.jsonl."""
     stop_signals = {signal.SIGTERM, signal.SIGINT}
     signal.pthread_sigmask(signal.SIG_BLOCK, stop_signals)  # they are waited for below, so they interrupt nothing
-    lock = os.open(os.path.join(directory, _encode_sid(sid) + ".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+    lock = os.open(os.path.join(directory, quote(sid, safe="") + ".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
     log = os.open(os.path.join(directory, LOG_NAME), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o666)
     service = {"sid": sid, "node": node, "pid": os.getpid()}
     if not _try_lock(lock):
@@ -153,16 +152,6 @@ def _read_owner(fd: int) -> Event:
     except ValueError:  # nothing was written yet
         owner = {"node": "?", "pid": 0}
     return owner
-
-
-def _encode_sid(sid: str) -> str:
-    """Return a file name for any service id: special characters become %XX."""
-    return "".join(chr(byte) if chr(byte) in _PLAIN_CHARS else f"%{byte:02X}" for byte in sid.encode())
-
-
-def _decode_sid(name: str) -> str:
-    first, *rest = name.encode().split(b"%")
-    return (first + b"".join(bytes([int(part[:2], 16)]) + part[2:] for part in rest)).decode()
 
 
 if __name__ == "__main__":

@@ -145,7 +145,7 @@ class SqliteStore:
         return self._run_in_session(lambda session: session.write(expected, values, removed))
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
-        """See :meth:`hacore.node.stores.Store.has_changed`. Reads only shared memory if nothing was written."""
+        """See :meth:`hacore.node.stores.Store.has_changed`."""
         try:
             return self._run_in_session(lambda session: session.has_changed(since, prefixes)) is True
         except StoreError:
@@ -205,10 +205,6 @@ class _Session:
             self.db.close()
             raise
         self._decoder = DocumentDecoder()
-        # The cache of ``has_changed``: the newest revision known to this connection, SQLite's data version at that
-        # time, and the last query that found no change, with the revision up to which that holds.
-        self._known_revision, self._data_version = 0, -1
-        self._unchanged_since: tuple[tuple[int, tuple[str, ...]] | None, int] = (None, 0)
 
     def close(self) -> None:
         with self.lock:
@@ -241,7 +237,6 @@ class _Session:
             self.db.executemany(_WRITE_SQL, [(key, value, revision) for key, value in values])
             self.db.executemany(_REMOVE_SQL, [(revision, key) for key in removed])
             self.db.execute("UPDATE state SET number = ?", (revision,))
-            self._known_revision = revision
             if revision % HOUSEKEEPING_EVERY == 0:
                 for statement in _FORGET_SQL:
                     self.db.execute(statement, (revision - REMOVALS_KEPT,))
@@ -250,21 +245,9 @@ class _Session:
         return Committed(revision)
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
-        query = (since, prefixes)
-        # The data version changes whenever another connection commits, but not for commits of this connection
-        # (https://sqlite.org/pragma.html#pragma_data_version); _known_revision covers those.
-        (version,) = self.db.execute("PRAGMA data_version").fetchone()
-        if self._unchanged_since[0] == query:
-            since = self._unchanged_since[1]
-        if version == self._data_version and self._known_revision <= since:
-            return False
         ranges = " OR ".join(["key >= ? AND key < ?"] * len(prefixes)) or "FALSE"
         parameters = [since, since, *(bound for prefix in prefixes for bound in prefix_range(prefix))]
-        revision, found = self.db.execute(_CHANGED_SQL.format(ranges=ranges), parameters).fetchone()
-        self._known_revision, self._data_version = revision, version
-        if not found:
-            self._unchanged_since = (query, revision)
-        return bool(found)
+        return bool(self.db.execute(_CHANGED_SQL.format(ranges=ranges), parameters).fetchone()[0])
 
     def _read_revision(self) -> int:
         revision: int = self.db.execute("SELECT number FROM state").fetchone()[0]
@@ -310,7 +293,7 @@ _FORGET_SQL = (
     f"DELETE {_OLD_REMOVALS_SQL}",
 )
 _CHANGED_SQL = """
-SELECT number, forgotten > ? OR EXISTS (
+SELECT forgotten > ? OR EXISTS (
     SELECT 1 FROM documents INDEXED BY by_revision WHERE revision > ? AND ({ranges})
 ) FROM state
 """

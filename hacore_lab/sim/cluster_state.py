@@ -17,7 +17,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
 from hacore.core.operations.driver import Config
@@ -66,63 +67,62 @@ def failure_digit(sid: str, position: int) -> int:
     return int(name[position]) if kind == "fa" and position < len(name) and name[position].isdecimal() else 0
 
 
-@dataclass
-class Services:
+class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """The running services, and the effects of starting, stopping and moving them."""
 
     running: dict[str, set[str]]
     """The services that run, by node."""
     store: MemoryStore
     """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
-    abandoned: set[str] = field(default_factory=set)
+    abandoned: set[str] = set()
     """Locked services whose operation has ended. They can be stopped."""
-    upgrades: set[tuple[str, str]] = field(default_factory=set)
+    upgrades: set[tuple[str, str]] = set()
     """The nodes and services whose package is being upgraded."""
-    with_local_data: set[str] = field(default_factory=set)
+    with_local_data: set[str] = set()
     """Services whose data must be moved with them."""
-    pinned: set[str] = field(default_factory=set)
+    pinned: set[str] = set()
     """Services whose data cannot be moved."""
-    owners: dict[str, str] = field(default_factory=dict)
+    owners: dict[str, str] = {}
     """By service of type ``guest``: the node with which it is registered."""
-    failing: set[str] = field(default_factory=set)
+    failing: set[str] = set()
     """Services whose starts currently fail."""
-    stuck: set[str] = field(default_factory=set)
+    stuck: set[str] = set()
     """Services that currently cannot be stopped or moved."""
-    hanging: set[str] = field(default_factory=set)
+    hanging: set[str] = set()
     """Services that currently take long to start, stop or move."""
-    stalling: set[str] = field(default_factory=set)
+    stalling: set[str] = set()
     """Services whose next live move makes no progress."""
-    missing_images: set[tuple[str, str]] = field(default_factory=set)
+    missing_images: set[tuple[str, str]] = set()
     """Nodes, each with a service that can neither start nor arrive there."""
-    unresponsive: set[str] = field(default_factory=set)
+    unresponsive: set[str] = set()
     """Services whose manager currently hangs, so that probes get no answer."""
-    on_shared_storage: set[str] = field(default_factory=set)
+    on_shared_storage: set[str] = set()
     """Services whose kill leaves a write pending."""
-    uncontained: set[str] = field(default_factory=set)
+    uncontained: set[str] = set()
     """Services that survive a kill unnoticed."""
-    undetectable: set[str] = field(default_factory=set)
+    undetectable: set[str] = set()
     """Services of which an examination misses that they use shared storage, or are not contained."""
-    leaking: dict[str, str] = field(default_factory=dict)
+    leaking: dict[str, str] = {}
     """By service: a container that each of its starts creates, and that neither a stop nor a kill ends."""
-    hidden: set[str] = field(default_factory=set)
+    hidden: set[str] = set()
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
-    check_outcomes: dict[tuple[str, str], str] = field(default_factory=dict)
+    check_outcomes: dict[tuple[str, str], str] = {}
     """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
     started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
     """By node: the start records of its services."""
     started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
     """By node: the start records of parts, each with its group."""
-    down_parts: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    down_parts: dict[tuple[str, str], set[str]] = {}
     """By node and running service: the parts that do not run."""
     empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose ``unit`` is still active after the crash of its instance."""
-    stopped_timers: set[tuple[str, str]] = field(default_factory=set)
+    stopped_timers: set[tuple[str, str]] = set()
     """Nodes, each with a timer that was stopped outside hacore. Its job continues, so the service still runs."""
-    hung: set[tuple[str, str]] = field(default_factory=set)
+    hung: set[tuple[str, str]] = set()
     """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
-    never_healthy: set[tuple[str, str]] = field(default_factory=set)
+    never_healthy: set[tuple[str, str]] = set()
     """The same, but also after a restart."""
-    failing_parts: set[tuple[str, str]] = field(default_factory=set)
+    failing_parts: set[tuple[str, str]] = set()
     """Groups, each with a part whose starts fail as long as it is optional."""
     driver_calls: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
     """By ``start`` or ``stop``, node, service and part: how often hacore has tried that."""
@@ -243,13 +243,12 @@ DEFAULT_CAPACITY, DEFAULT_USAGE = Capacity(4, 4 * GIB), Usage(2, 2 * GIB)
 """Size and load of a service for which the scenario gives none."""
 
 
-@dataclass
-class LoadStats:
+class LoadStats(Struct):
     """Sizes and loads per service. A node's measured load is the sum over its running services."""
 
-    nodes: dict[str, Capacity] = field(default_factory=dict)
-    capacities: dict[str, Capacity] = field(default_factory=dict)
-    usages: dict[str, Usage] = field(default_factory=dict)
+    nodes: dict[str, Capacity] = {}
+    capacities: dict[str, Capacity] = {}
+    usages: dict[str, Usage] = {}
 
     def set_stats(self, sid: str, command: str, values: Mapping[str, str]) -> None:
         """``set-static-stats maxcpu N maxmem MIB`` or ``set-dynamic-stats cpu N mem MIB``."""

@@ -6,7 +6,6 @@ Fencing devices work, fail, hang or answer late. They never report a wrong power
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
 
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
@@ -24,7 +23,7 @@ from hacore.core.protocol.requests import (
     SendAgreement,
 )
 from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import ViolationError
 
 DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
@@ -44,12 +43,12 @@ def fencing_setting(nodes: Iterable[str]) -> JSON:
 class FenceDevices:
     """One fencing device per node. A device completes a request even if the requesting process has ended."""
 
-    def __init__(self, sim: SimulatorCore) -> None:
+    def __init__(self, sim: SimulatorControl) -> None:
         self.sim = sim
         self.behaviours: Sequence[str] = DEVICE_BEHAVIOURS
         self.device = _DEVICE
 
-    def power_off(self, process: SimProcess, request: PowerOff) -> tuple[bool, None]:
+    def power_off(self, process: SimProcess, request: PowerOff) -> None:
         rng, node = self.sim.rng, self.sim.nodes[request.target]
         behaviour = rng.choice(self.behaviours)
         self.sim.log(
@@ -64,11 +63,10 @@ class FenceDevices:
             switch_s = rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
             self.sim.schedule(switch_s, lambda: self._switch_off(node))
             self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))
-        return False, None
 
-    def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> tuple[bool, Any]:
+    def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> object:
         ended, process.power_outcomes = tuple(process.power_outcomes), []
-        return False, ended
+        return ended
 
     def _switch_off(self, node: Node) -> None:
         if node.powered:
@@ -96,10 +94,10 @@ MAX_DELAY_S = 10.0
 class PeerNetwork:
     """Delivers requests and agreements, late or never if the link between their nodes is broken."""
 
-    def __init__(self, sim: SimulatorCore) -> None:
+    def __init__(self, sim: SimulatorControl) -> None:
         self.sim = sim
 
-    def ask(self, lrm: SimProcess, request: AskPeers) -> tuple[bool, None]:
+    def ask(self, lrm: SimProcess, request: AskPeers) -> None:
         def arrive(peer: Node) -> None:
             if crm := peer.daemons.get("crm"):
                 crm.lease_messages[lrm.node.name] = lrm, request.number
@@ -108,19 +106,17 @@ class PeerNetwork:
         for name in request.peers:
             if name in self.sim.nodes:
                 self._send(lrm.node, self.sim.nodes[name], arrive)
-        return False, None
 
-    def agree(self, crm: SimProcess, request: SendAgreement) -> tuple[bool, None]:
+    def agree(self, crm: SimProcess, request: SendAgreement) -> None:
         lrm = crm.requesters[request.peer]
         self.sim.checker.on_lease_agreed(crm, lrm.node)
         self._send(crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)}))
-        return False, None
 
-    def collect(self, process: SimProcess, _: CollectAgreements | CollectLeaseRequests) -> tuple[bool, object]:
+    def collect(self, process: SimProcess, _: CollectAgreements | CollectLeaseRequests) -> object:
         messages, process.lease_messages = process.lease_messages, {}
         process.collected_s = self.sim.unskipped_s
         process.requesters = {node: sender for node, (sender, _) in messages.items()}
-        return False, tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
+        return tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
 
     def _send(self, source: Node, target: Node, arrive: Callable[[Node], None]) -> None:
         sim = self.sim
@@ -137,7 +133,7 @@ class Clones:
     room for races with the fencing of its last boot.
     """
 
-    def __init__(self, sim: SimulatorCore) -> None:
+    def __init__(self, sim: SimulatorControl) -> None:
         self.sim = sim
         self._cloned: set[str] = set()
 

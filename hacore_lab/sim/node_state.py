@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, field
 from math import inf
 from typing import Any, TypeAlias
+
+from msgspec import Struct, field
 
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Leftover
@@ -68,12 +69,13 @@ BOOT_S = 2.0
 STORE_TIMEOUT = Unavailable("no answer in time")
 NO_LEADER = Unavailable("the store has no leader")
 NO_SPACE = Unavailable("the store has reached its quota")
+ANSWER_LATER = object()
+"""What the handler of a request returns if a later event will deliver the answer."""
 Deferral: TypeAlias = Callable[[Callable[[], None]], None]
 """Takes an action, and runs it later."""
 
 
-@dataclass(eq=False)
-class SimProcess:
+class SimProcess(Struct, eq=False):
     """A daemon, a worker, or a run of the replica table. The threads of an LRM are paused and killed with it."""
 
     number: int
@@ -89,22 +91,22 @@ class SimProcess:
     next_step: Callable[[], None] | None = None
     """The next step, taken when the process is resumed."""
     sleep: Sleep | None = None
-    signals: set[str] = field(default_factory=set)
-    outcomes: list[Outcome] = field(default_factory=list)
+    signals: set[str] = set()
+    outcomes: list[Outcome] = []
     """Outcomes of an LRM's workers that it has not yet collected."""
     health: HealthTracker = field(default_factory=lambda: HealthTracker(lambda _: None))
     """The health checks of an LRM."""
-    power_outcomes: list[PowerOutcome] = field(default_factory=list)
+    power_outcomes: list[PowerOutcome] = []
     """Outcomes of a CRM's power-offs that it has not yet collected."""
-    check_results: dict[str, tuple[str, str]] = field(default_factory=dict)
+    check_results: dict[str, tuple[str, str]] = {}
     """Results of an LRM's node checks that it has not yet collected."""
-    lease_messages: dict[str, tuple[SimProcess, int]] = field(default_factory=dict)
+    lease_messages: dict[str, tuple[SimProcess, int]] = {}
     """By node: sender and number of its last request or agreement, if the daemon has not yet collected it."""
-    requesters: dict[str, SimProcess] = field(default_factory=dict)
+    requesters: dict[str, SimProcess] = {}
     """By node: the LRM whose request a CRM has collected last."""
     collected_s: float = 0.0
     """When the CRM collected these requests, without skipped time."""
-    silent: set[str] = field(default_factory=set)
+    silent: set[str] = set()
     """Of an LRM: see :class:`JobOperations`."""
     operations: JobOperations | None = None
     """Of a worker, from its first request about its service."""
@@ -113,8 +115,10 @@ class SimProcess:
     receive_number: int = 0
     """The number of the pending ``Receive`` of a multiplexer; 0 if there is none."""
 
-    def __post_init__(self) -> None:
-        self.root = self.parent or self
+    @property
+    def root(self) -> SimProcess:
+        """The daemon whose thread this is, or else the process itself."""
+        return self.parent or self
 
     @property
     def actor(self) -> str:
@@ -125,8 +129,7 @@ class SimProcess:
         return f"{self.node.name}/{self.kind}#{self.number}"
 
 
-@dataclass(eq=False)
-class MuxConnection:
+class MuxConnection(Struct, eq=False):
     """An LRM's connection to a multiplexer, which behaves like :mod:`hacore.node.watchdogs.multiplexer_socket`."""
 
     number: int
@@ -136,8 +139,7 @@ class MuxConnection:
     """Calls without an answer."""
 
 
-@dataclass(eq=False)
-class Call:
+class Call(Struct, eq=False):
     """A call to the store or the multiplexer. ``answer`` is the error for a time-out until the real answer arrives."""
 
     process: SimProcess
@@ -149,20 +151,19 @@ class Call:
     """Called when the caller continues, with whether the answer has arrived."""
 
 
-@dataclass(eq=False)
-class Node:
+class Node(Struct, eq=False):
     name: str
     powered: bool = False
     cut_off: bool = False
     """The node has no network."""
-    unreachable_peers: set[str] = field(default_factory=set)
+    unreachable_peers: set[str] = set()
     """The nodes that this node's messages do not reach."""
-    pending_writes: set[str] = field(default_factory=set)
+    pending_writes: set[str] = set()
     """Killed services whose writes the kernel has yet to deliver."""
-    survivors: set[str] = field(default_factory=set)
+    survivors: set[str] = set()
     """Killed services that still run, where no probe finds them."""
     reset_reasons: tuple[str, ...] = ()
-    operations: set[int] = field(default_factory=set)
+    operations: set[int] = set()
     """The numbers of the workers whose start, stop or move is in progress, even if their LRM was killed."""
     loses_answers: bool = False
     """The node's requests reach the store, but the answers are lost."""
@@ -172,7 +173,7 @@ class Node:
     """The store answers the node's reads, and refuses its writes."""
     store_fails: bool = False
     """The node's calls to the store time out, although it has a network."""
-    disabled_daemons: set[str] = field(default_factory=set)
+    disabled_daemons: set[str] = set()
     """Kinds of daemons that an operator has stopped. The init system does not restart them in this boot."""
     is_defective: bool = False
     """The node does not boot any more."""
@@ -180,7 +181,7 @@ class Node:
     """False: the hardware watchdog cannot be opened."""
     can_start_lrm: bool = True
     """False: no new LRM gets to its first round, as after a broken update."""
-    hanging: set[str] = field(default_factory=set)
+    hanging: set[str] = set()
     """STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
     boot_number: int = 0
     clock_rate: float = 1.0
@@ -188,20 +189,20 @@ class Node:
     armed: bool = False
     """The hardware watchdog is running."""
     opened_by: SimProcess | None = None
-    saved_deadlines: dict[int, float] = field(default_factory=dict)
+    saved_deadlines: dict[int, float] = {}
     """What a killed multiplexer leaves to the next one."""
     fed_s: float = 0.0
     """When the hardware watchdog was last fed, in simulated time."""
-    running: set[str] = field(default_factory=set)
-    copies: set[str] = field(default_factory=set)
+    running: set[str] = set()
+    copies: set[str] = set()
     """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
-    autostart: set[str] = field(default_factory=set)
+    autostart: set[str] = set()
     """Services of which the next boot starts a copy."""
-    instances: dict[str, str] = field(default_factory=dict)
+    instances: dict[str, str] = {}
     """By service: the instance with which it was last started here."""
-    daemons: dict[str, SimProcess] = field(default_factory=dict)
-    workers: list[SimProcess] = field(default_factory=list)
-    replica_runs: list[SimProcess] = field(default_factory=list)
+    daemons: dict[str, SimProcess] = {}
+    workers: list[SimProcess] = []
+    replica_runs: list[SimProcess] = []
     shutdown_kind: str = ""
     is_reloading: bool = False
     """All daemons restart, as soon as the LRM has exited."""
@@ -209,7 +210,7 @@ class Node:
     """The end of the last fault that justifies a reset, in simulated time."""
     failed_call_s: float = -inf
     """When a call to the store last timed out or was refused."""
-    kills_s: list[float] = field(default_factory=list)
+    kills_s: list[float] = []
     """When the LRM or the multiplexer was killed."""
     side_effects: SideEffects = field(default_factory=SideEffects)
 

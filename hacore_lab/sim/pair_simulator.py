@@ -26,8 +26,7 @@ from hacore.core.protocol.requests import JSON, Committed, Conflict, PowerOff, R
 from hacore.core.protocol.table import Action, Row
 from hacore.core.protocol.tables import takeover_table as protocol
 from hacore_lab.sim.node_links import MAX_STATUS_S, fencing_setting
-from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.request_handlers import ANSWER_LATER
+from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.simulator import RESTART_DELAY_S, Simulator
 from hacore_lab.table_stepper import use_table_stepper
 
@@ -164,11 +163,11 @@ class PairSimulator(Simulator):
 
     # ---------------------------------------------------------------------------------------------------- requests
 
-    def _answer_after(self, process: SimProcess, delay_s: float, perform: Callable[[], object]) -> tuple[bool, None]:
+    def _answer_after(self, process: SimProcess, delay_s: float, perform: Callable[[], object]) -> object:
         self.schedule(delay_s, partial(self.proceed, process, lambda: self.answer(process, perform())))
         return ANSWER_LATER
 
-    def _observe(self, process: SimProcess, _: ObservePair) -> tuple[bool, None]:
+    def _observe(self, process: SimProcess, _: ObservePair) -> object:
         node, machine = process.node, self.machines[process.node.name]
         crm = self._peers[machine].node.daemons.get("crm")
         has_answers = not (node.store_fails or node.store_refuses or node.loses_answers)
@@ -185,14 +184,14 @@ class PairSimulator(Simulator):
         is_timed_out = seen.member_runs and not seen.member_confirms
         return self._answer_after(process, self.timing.call_timeout_s if is_timed_out else self.latency_s, lambda: seen)
 
-    def _query(self, process: SimProcess, _: QueryPeerPower) -> tuple[bool, None]:
+    def _query(self, process: SimProcess, _: QueryPeerPower) -> object:
         peer = self._peers[self.machines[process.node.name]]
         states = {"on" if peer.node.powered or peer.is_rebooting else "off"}
         if self.rng.choice(self.handler.fence_devices.behaviours) in {"fails", "hangs"}:
             states.clear()
         return self._answer_after(process, self.rng.uniform(0, MAX_STATUS_S), partial(frozenset, states))
 
-    def _step(self, process: SimProcess, request: TakeoverStep) -> tuple[bool, None]:
+    def _step(self, process: SimProcess, request: TakeoverStep) -> object:
         machine = self.machines[process.node.name]
         if request.action == protocol.SWITCH_PEER_OFF:
             until_s = self.read_clock(process.node) + SWITCH_TIMEOUT_S

@@ -79,7 +79,16 @@ from hacore.core.protocol.requests import (
 )
 from hacore.node.trace.format import ROUTINE_ROWS
 from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
-from hacore_lab.sim.node_state import NO_LEADER, NO_SPACE, STORE_TIMEOUT, Call, MuxConnection, Node, SimProcess
+from hacore_lab.sim.node_state import (
+    ANSWER_LATER,
+    NO_LEADER,
+    NO_SPACE,
+    STORE_TIMEOUT,
+    Call,
+    MuxConnection,
+    Node,
+    SimProcess,
+)
 from hacore_lab.sim.simulated_host import (
     CopyDriver,
     Replicas,
@@ -88,7 +97,7 @@ from hacore_lab.sim.simulated_host import (
     name_instance,
     survives_migration,
 )
-from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.simulator_control import SimulatorControl
 
 LOSS_PROBABILITY = 0.5
 """The probability that a pending transaction is lost when its node is disconnected."""
@@ -104,8 +113,6 @@ RETRANSMIT_S = 30.0
 """The interval in which a kernel sends its pending writes again."""
 SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
-ANSWER_LATER = (True, None)
-"""A handler's result if a later event will deliver the answer."""
 
 
 def _must_hang(node: Node, request: Request[Any] | None) -> bool:
@@ -118,7 +125,7 @@ def _must_hang(node: Node, request: Request[Any] | None) -> bool:
 class RequestHandler:
     """Answers requests, immediately or by a later event."""
 
-    def __init__(self, sim: SimulatorCore, replicas: Replicas) -> None:
+    def __init__(self, sim: SimulatorControl, replicas: Replicas) -> None:
         self.sim, self.replicas = sim, replicas
         self.fence_devices = FenceDevices(sim)
         self._copy_outcomes: dict[int, list[Outcome]] = {}
@@ -127,12 +134,12 @@ class RequestHandler:
         """By the number of an LRM's process."""
         self._get_host = cache(partial(SimulatedHost, sim, replicas))
         peers = PeerNetwork(sim)
-        self._handlers: dict[type[Request[Any]], Callable[[SimProcess, Any], tuple[bool, Any]]] = {
+        self._handlers: dict[type[Request[Any]], Callable[[SimProcess, Any], object]] = {
             RowFired: self._log_row,
             EmitEvent: self._emit_event,
-            Clock: lambda process, _: (False, sim.read_clock(process.node)),
-            WallClock: lambda *_: (False, sim.now),
-            PendingSignals: lambda process, _: (False, frozenset(process.signals)),
+            Clock: lambda process, _: sim.read_clock(process.node),
+            WallClock: lambda *_: sim.now,
+            PendingSignals: lambda process, _: frozenset(process.signals),
             Read: self._read,
             Transact: self._transact,
             AskPeers: peers.ask,
@@ -142,7 +149,7 @@ class RequestHandler:
             FindResetReasons: self._find_reset_reasons,
             KillServices: self._kill_services,
             EndOrphans: self._end_orphans,
-            ListStarted: lambda process, _: (False, tuple(sorted(process.node.running))),
+            ListStarted: lambda process, _: tuple(sorted(process.node.running)),
             OpenWatchdog: lambda process, request: self._connect(process, "open", request.deadline_s),
             ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
             KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
@@ -154,7 +161,7 @@ class RequestHandler:
             StopCopy: self._stop_copy,
             RunCheck: self._run_check,
             CollectCheckResults: self._collect_check_results,
-            RowsDecided: lambda *_: (False, None),
+            RowsDecided: lambda *_: None,
             PowerOff: self.fence_devices.power_off,
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
             Probe: self._probe,
@@ -163,61 +170,58 @@ class RequestHandler:
             Stop: self._stop,
             AbortOperation: self._unlock,
             RemoveLock: self._unlock,
-            DescribeServices: lambda _, request: (False, collect_facts(request.snapshot, describe_service)),
-            CanMigrate: lambda _, request: (False, survives_migration(request.sid)),
+            DescribeServices: lambda _, request: collect_facts(request.snapshot, describe_service),
+            CanMigrate: lambda _, request: survives_migration(request.sid),
             Migrate: self._migrate,
             Receive: self._receive,
             Reply: self._reply,
             SaveDeadlines: self._save_deadlines,
             OpenHardware: self._open_hardware,
-            FeedHardware: self._feed,
-            ShortenTimeout: self._shorten_timeout,
+            FeedHardware: lambda mux, request: self._feed(mux, request.timeout_s),
+            ShortenTimeout: lambda mux, _: self._feed(mux, min(SHORTEST_TIMEOUT_S, sim.timing.hardware_s)),
             CloseHardware: self._close_hardware,
             **replicas.handlers,
         }
 
-    def add_handlers(self, handlers: Mapping[type[Request[Any]], Callable[..., tuple[bool, Any]]]) -> None:
+    def add_handlers(self, handlers: Mapping[type[Request[Any]], Callable[..., object]]) -> None:
         """Answer further types of requests."""
         self._handlers.update(handlers)
 
-    def handle(self, process: SimProcess, request: Request[Any]) -> tuple[bool, Any]:
-        """Return whether the answer is delivered later, and the answer if not."""
+    def handle(self, process: SimProcess, request: Request[Any]) -> object:
+        """Return the answer, or ANSWER_LATER."""
         if process.node.hanging and _must_hang(process.node, request):
-            retry = partial(self._handle_again, process, request)
+            retry = partial(self.answer, process, request)
             self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))
             return ANSWER_LATER
         return self._handlers[type(request)](process, request)
 
-    def _handle_again(self, process: SimProcess, request: Request[Any]) -> None:
-        is_pending, answer = self.handle(process, request)
-        if not is_pending:
+    def answer(self, process: SimProcess, request: Request[Any]) -> None:
+        """Handle a request that had to wait, and let the process continue once there is an answer."""
+        if (answer := self.handle(process, request)) is not ANSWER_LATER:
             self.sim.answer(process, answer)
 
-    def _log_row(self, process: SimProcess, request: RowFired) -> tuple[bool, None]:
+    def _log_row(self, process: SimProcess, request: RowFired) -> None:
         if request.row not in ROUTINE_ROWS:
             self.sim.log(process, request.row)
-        return False, None
 
-    def _emit_event(self, process: SimProcess, request: EmitEvent) -> tuple[bool, None]:
+    def _emit_event(self, process: SimProcess, request: EmitEvent) -> None:
         self.sim.log(process, f"reports {request.event} {dict(request.fields)}")
         self.sim.log_event(process.actor, request.event, request.fields)
-        return False, None
 
-    def _spawn(self, process: SimProcess, request: Spawn) -> tuple[bool, None]:
+    def _spawn(self, process: SimProcess, request: Spawn) -> None:
         self.sim.log(process, f"spawns {request.job.state} {request.job.sid}, request {request.job.request_id}")
         self._get_copy_search(process).forget(request.job.sid)
         self.sim.spawn(process, request.job)
-        return False, None
 
-    def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> tuple[bool, Any]:
+    def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended, process.outcomes = tuple(process.outcomes), []
         if (node := process.node).hanging:
             noticed = {worker.machine.job.sid for worker in node.workers if _must_hang(node, worker.request)}
             noticed |= node.hanging & {STATE_DISK}
             ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
-        return False, ended
+        return ended
 
-    def _run_check(self, lrm: SimProcess, request: RunCheck) -> tuple[bool, None]:
+    def _run_check(self, lrm: SimProcess, request: RunCheck) -> None:
         outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
 
         def finish() -> None:
@@ -228,26 +232,25 @@ class RequestHandler:
 
         timeout_s = parse_check(request.check, request.name).timeout_s
         self.sim.schedule(timeout_s if outcome == "hangs" else self.sim.rng.uniform(0.01, 0.2), finish)
-        return False, None
 
-    def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> tuple[bool, Any]:
+    def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> object:
         ended, lrm.check_results = lrm.check_results, {}
-        return False, ended
+        return ended
 
     def _get_copy_search(self, lrm: SimProcess) -> CopySearch:
         if lrm.number not in self._copy_searches:
             self._copy_searches[lrm.number] = CopySearch(SimulatedHost(self.sim, self.replicas, lrm.node, CopyDriver))
         return self._copy_searches[lrm.number]
 
-    def _find_copies(self, lrm: SimProcess, request: FindCopies) -> tuple[bool, Any]:
+    def _find_copies(self, lrm: SimProcess, request: FindCopies) -> object:
         search = self._get_copy_search(lrm)
         searches = (
             Outcome(job.request_id, job.sid, "running" if search.list_copies(job, request.own) else "absent")
             for job in request.jobs
         )
-        return False, (*self._copy_outcomes.pop(lrm.number, ()), *searches)
+        return (*self._copy_outcomes.pop(lrm.number, ()), *searches)
 
-    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> tuple[bool, None]:
+    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> None:
         job = request.job
 
         def stop() -> None:
@@ -260,13 +263,10 @@ class RequestHandler:
             self._copy_outcomes.setdefault(lrm.number, []).append(Outcome(job.request_id, job.sid, code))
 
         self.sim.schedule(self._draw_duration_s(job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
-        return False, None
 
-    def _find_services(self, lrm: SimProcess, request: FindServices) -> tuple[bool, Any]:
+    def _find_services(self, lrm: SimProcess, request: FindServices) -> object:
         working = [worker.machine.job for worker in lrm.node.workers]
-        return False, tuple(
-            Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs
-        )
+        return tuple(Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs)
 
     def _search(self, node: Node, job: Job, working: list[Job]) -> str:
         with suppress(ServiceError):
@@ -326,12 +326,12 @@ class RequestHandler:
     def _record_failed_call(self, node: Node) -> None:
         node.failed_call_s = self.sim.now
 
-    def _refuse(self, call: Call, error: Unavailable) -> tuple[bool, Any]:
+    def _refuse(self, call: Call, error: Unavailable) -> object:
         self._record_failed_call(call.process.node)
         self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, error))
         return ANSWER_LATER
 
-    def _read(self, process: SimProcess, request: Read) -> tuple[bool, Any]:
+    def _read(self, process: SimProcess, request: Read) -> object:
         node = process.node
         call = self._start_store_call(process)
         if not self.sim.can_reach_store(node):
@@ -347,7 +347,7 @@ class RequestHandler:
         self.sim.schedule(self.draw_latency_s(), read)
         return ANSWER_LATER
 
-    def _transact(self, process: SimProcess, request: Transact) -> tuple[bool, Any]:
+    def _transact(self, process: SimProcess, request: Transact) -> object:
         sim, node, boot = self.sim, process.node, process.node.boot_number
         call = self._start_store_call(process)
         if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
@@ -374,22 +374,22 @@ class RequestHandler:
 
     # ------------------------------------------------------------------------------------- the multiplexer's clients
 
-    def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
+    def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> object:
         if process.connection is not None:
             if self._is_connected(process.connection):
-                return False, Refused("already open")
+                return Refused("already open")
             process.connection = None
         mux = process.node.daemons.get("mux")
         if mux is None:
-            return False, Refused("no multiplexer")
+            return Refused("no multiplexer")
         process.connection = MuxConnection(self.sim.next_number(), mux, process)
         return self._call_mux(process, verb, deadline_s)
 
-    def _call_mux(self, process: SimProcess, verb: str, deadline_s: float) -> tuple[bool, Any]:
+    def _call_mux(self, process: SimProcess, verb: str, deadline_s: float) -> object:
         client = process.connection
         if client is None or not self._is_connected(client):
             process.connection = None
-            return False, Refused("not open, or the multiplexer died")
+            return Refused("not open, or the multiplexer died")
 
         def hang_up() -> None:
             """After a time-out, send a close after an open or a close, and disconnect except after a keepalive."""
@@ -408,9 +408,8 @@ class RequestHandler:
         """Whether the connection leads to a multiplexer, or will lead to the next one."""
         return client.mux.alive or client.number in client.mux.node.saved_deadlines
 
-    def _save_deadlines(self, mux: SimProcess, request: SaveDeadlines) -> tuple[bool, None]:
+    def _save_deadlines(self, mux: SimProcess, request: SaveDeadlines) -> None:
         mux.node.saved_deadlines = dict(request.deadlines)
-        return False, None
 
     def hand_over_clients(self, mux: SimProcess) -> None:
         """Connect the clients that a killed multiplexer has left to a new one. Requests that were received are lost."""
@@ -439,9 +438,9 @@ class RequestHandler:
             number = mux.receive_number
             self.sim.schedule(self.sim.rng.uniform(0, 0.002), lambda: self._deliver_message(mux, number))
 
-    def _receive(self, mux: SimProcess, request: Receive) -> tuple[bool, Any]:
+    def _receive(self, mux: SimProcess, request: Receive) -> object:
         if mux.messages:
-            return False, mux.messages.popleft()
+            return mux.messages.popleft()
         mux.receive_number = number = self.sim.next_number()
         delay_s = (request.until_s - self.sim.read_clock(mux.node)) / mux.node.clock_rate
         self.sim.schedule(max(0.0001, delay_s), lambda: self._deliver_message(mux, number))
@@ -452,7 +451,7 @@ class RequestHandler:
             mux.receive_number = 0
             self.sim.proceed(mux, lambda: self.sim.answer(mux, mux.messages.popleft() if mux.messages else None))
 
-    def _reply(self, mux: SimProcess, request: Reply) -> tuple[bool, None]:
+    def _reply(self, mux: SimProcess, request: Reply) -> None:
         lrm = mux.node.daemons.get("lrm")
         client = lrm.connection if lrm else None
         if lrm and client and client.number == request.client and client.pending_calls:
@@ -463,7 +462,6 @@ class RequestHandler:
                 self.sim.rng.uniform(0, 0.002),
                 lambda: self._deliver_reply(lrm, client, call, message.verb, request.answer),
             )
-        return False, None
 
     def _deliver_reply(
         self, lrm: SimProcess, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
@@ -493,14 +491,14 @@ class RequestHandler:
 
     # ---------------------------------------------------------------------------------------------------- hardware
 
-    def _open_hardware(self, mux: SimProcess, _: OpenHardware) -> tuple[bool, bool]:
+    def _open_hardware(self, mux: SimProcess, _: OpenHardware) -> bool:
         node = mux.node
         if node.armed or not node.has_watchdog:
-            return False, False
+            return False
         node.armed, node.opened_by = True, mux
         self._restart_timer(node, self.sim.timing.hardware_s)
         self.sim.log(mux, "hardware armed")
-        return False, True
+        return True
 
     def _restart_timer(self, node: Node, timeout_s: float) -> None:
         node.fed_s = fed_s = self.sim.now
@@ -519,24 +517,17 @@ class RequestHandler:
         self.sim.power_off(node.name, "watchdog")
         self.sim.schedule(self.sim.boot_s, lambda: self.sim.boot(node.name))
 
-    def _feed(self, mux: SimProcess, request: FeedHardware) -> tuple[bool, None]:
+    def _feed(self, mux: SimProcess, timeout_s: float) -> None:
         if mux.node.armed and mux.node.opened_by is mux:
-            self._restart_timer(mux.node, request.timeout_s)
-        return False, None
+            self._restart_timer(mux.node, timeout_s)
 
-    def _shorten_timeout(self, mux: SimProcess, _: ShortenTimeout) -> tuple[bool, None]:
-        if mux.node.armed and mux.node.opened_by is mux:
-            self._restart_timer(mux.node, min(SHORTEST_TIMEOUT_S, self.sim.timing.hardware_s))
-        return False, None
-
-    def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> tuple[bool, None]:
+    def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> None:
         node = mux.node
         if node.opened_by is mux:
             node.armed, node.opened_by = False, None
             node.saved_deadlines.clear()
             self.sim.log(mux, "hardware disarmed")
             self.sim.checker.on_watchdog_closed(node)
-        return False, None
 
     # ---------------------------------------------------------------------------------------------------- services
 
@@ -544,7 +535,7 @@ class RequestHandler:
         hangs_s = HANG_DELAY_S if sid in self.sim.services.hanging else 0.0
         return self.sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
 
-    def _finish_later(self, process: SimProcess, delay_s: float, action: Callable[[], Any]) -> tuple[bool, Any]:
+    def _finish_later(self, process: SimProcess, delay_s: float, action: Callable[[], Any]) -> object:
         """Run an action after a delay, even if the requesting process has ended, unless the operation was killed."""
         operations = process.node.operations
         operations.add(process.number)
@@ -558,7 +549,7 @@ class RequestHandler:
         self.sim.schedule(delay_s, finish)
         return ANSWER_LATER
 
-    def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> tuple[bool, bool]:
+    def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> bool:
         """End the commands that an earlier LRM has left."""
         operations, own = lrm.node.operations, {worker.number for worker in lrm.node.workers}
         # While a service hangs, commands cannot be killed.
@@ -566,16 +557,16 @@ class RequestHandler:
             operations.intersection_update(own)
         if operations - own:
             self.sim.disturb(lrm.node)
-        return False, operations <= own
+        return operations <= own
 
-    def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> tuple[bool, Any]:
+    def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> object:
         node, services = lrm.node, self.sim.services
         survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
         visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
         reasons = find_reset_reasons(list_declarations(request.jobs), survivors, storage)
         node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())
-        return False, node.reset_reasons
+        return node.reset_reasons
 
     def _retransmit_later(self, node: Node) -> None:
         def retransmit() -> None:
@@ -586,7 +577,7 @@ class RequestHandler:
         if node.pending_writes:
             self.sim.schedule(RETRANSMIT_S, retransmit)
 
-    def _kill_services(self, lrm: SimProcess, request: KillServices) -> tuple[bool, Any]:
+    def _kill_services(self, lrm: SimProcess, request: KillServices) -> object:
         """Kill the node's services, and answer whether their end is verified."""
         # Services that are stuck survive, and the end of those whose monitor hangs cannot be verified.
         node, services = lrm.node, self.sim.services
@@ -621,11 +612,11 @@ class RequestHandler:
             worker.operations = JobOperations(self._get_host(worker.node), lrm.health, lrm.silent, worker.machine.job)
         return worker.operations
 
-    def _probe(self, process: SimProcess, request: Probe) -> tuple[bool, Any]:
+    def _probe(self, process: SimProcess, request: Probe) -> object:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         operations = self._get_operations(process)
         if request.sid not in self.sim.services.unresponsive:
-            return False, operations.probe(request)
+            return operations.probe(request)
 
         def finish() -> None:
             try:
@@ -638,7 +629,7 @@ class RequestHandler:
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
 
-    def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> tuple[bool, Any]:
+    def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> object:
         def unlock() -> bool:
             if process.machine.job.purpose is not Purpose.SHUTDOWN:
                 self.sim.checker.on_service_action(process.node, request.sid, "unlock")
@@ -646,7 +637,7 @@ class RequestHandler:
 
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
 
-    def _start(self, process: SimProcess, request: Start) -> tuple[bool, Any]:
+    def _start(self, process: SimProcess, request: Start) -> object:
         def start() -> None:
             self.sim.checker.on_service_action(process.node, request.sid, "start")
             if isinstance(request, RestartMembers):
@@ -661,7 +652,7 @@ class RequestHandler:
 
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), start)
 
-    def _stop(self, process: SimProcess, request: Stop) -> tuple[bool, Any]:
+    def _stop(self, process: SimProcess, request: Stop) -> object:
         def stop() -> bool:
             if process.machine.job.purpose is not Purpose.SHUTDOWN:
                 self.sim.checker.on_service_action(process.node, request.sid, "stop")
@@ -672,7 +663,7 @@ class RequestHandler:
 
         process.root.health.prepare_stop(request.sid)  # a real stop begins with this, and takes its time afterwards
         if request.sid not in process.node.running:
-            return False, stop()
+            return stop()
         return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
 
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
@@ -691,7 +682,7 @@ class RequestHandler:
             target.running.add(request.sid)
             self.sim.checker.on_service_running(target, request.sid)
 
-    def _migrate(self, process: SimProcess, request: Migrate) -> tuple[bool, Any]:
+    def _migrate(self, process: SimProcess, request: Migrate) -> object:
         target = self.sim.nodes[request.target]
         boot = target.boot_number
 

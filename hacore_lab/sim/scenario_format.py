@@ -60,13 +60,13 @@ class ServiceAtStart(ServiceConfig, forbid_unknown_fields=True, omit_defaults=Tr
     """Has no effect, because hacore never gives up on a failed start."""
 
 
-class ServiceLoad(msgspec.Struct, omit_defaults=True):
+class ServiceLoad(msgspec.Struct):
     """A service's size (``maxcpu``, ``maxmem``) and its measured load (``cpu``, ``mem``)."""
 
-    maxcpu: float | None = None
-    maxmem: float | None = None
-    cpu: float | None = None
-    mem: float | None = None
+    maxcpu: float = DEFAULT_CAPACITY.maxcpu
+    maxmem: float = DEFAULT_CAPACITY.maxmem
+    cpu: float = DEFAULT_USAGE.cpu
+    mem: float = DEFAULT_USAGE.mem
 
 
 class Scenario(msgspec.Struct, forbid_unknown_fields=True):
@@ -148,22 +148,11 @@ def _to_status(status: Mapping[str, Any]) -> Status:
 
 def initial_stats(scenario: Scenario) -> LoadStats:
     """Return the sizes and loads with which the scenario begins."""
-    size, load = DEFAULT_CAPACITY, DEFAULT_USAGE
     return LoadStats(
         {node: Capacity(host.maxcpu, int(host.maxmem)) for node, host in scenario.nodes.items()},
-        {
-            sid: Capacity(_or_default(stats.maxcpu, size.maxcpu), int(_or_default(stats.maxmem, size.maxmem)))
-            for sid, stats in (scenario.static_stats or {}).items()
-        },
-        {
-            sid: Usage(_or_default(stats.cpu, load.cpu), int(_or_default(stats.mem, load.mem)))
-            for sid, stats in (scenario.dynamic_stats or {}).items()
-        },
+        {sid: Capacity(size.maxcpu, int(size.maxmem)) for sid, size in (scenario.static_stats or {}).items()},
+        {sid: Usage(load.cpu, int(load.mem)) for sid, load in (scenario.dynamic_stats or {}).items()},
     )
-
-
-def _or_default(value: float | None, default: float) -> float:
-    return default if value is None else value
 
 
 def read_scenario(path: Path) -> Scenario:

@@ -69,8 +69,8 @@ from hacore.core.protocol.requests import (
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
-from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
+from hacore_lab.sim.simulator_control import SimulatorControl
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
@@ -99,7 +99,7 @@ NOTICE_PROBABILITY, RESYNC_PROBABILITY = 0.3, 0.1
 PROMOTION_TRIES = 10
 """How often a start waits for a device that refuses the promotion."""
 
-Handler: TypeAlias = Callable[[SimProcess, Any], tuple[bool, Any]]
+Handler: TypeAlias = Callable[[SimProcess, Any], object]
 
 
 @dataclass
@@ -118,7 +118,7 @@ class Replicas:
     itself.
     """
 
-    def __init__(self, sim: SimulatorCore, tables: Mapping[str, Table] | None) -> None:
+    def __init__(self, sim: SimulatorControl, tables: Mapping[str, Table] | None) -> None:
         self.sim, self._tables = sim, tables
         self.mirrors: dict[str, Mirror] = {}
         """By the name of the data. Without a mirror, only the record decides where a service may start."""
@@ -195,22 +195,21 @@ class Replicas:
         self.sim.schedule(self.sim.rng.uniform(0, 0.02), partial(self.sim.answer, process, None))
         return process
 
-    def _inspect(self, run: SimProcess, _: replica_runs.InspectReplica) -> tuple[bool, ReplicaReport]:
+    def _inspect(self, run: SimProcess, _: replica_runs.InspectReplica) -> ReplicaReport:
         mirror = self.mirrors[run.machine.name]
-        return False, mirror.report(mirror.replicas[run.node.name])
+        return mirror.report(mirror.replicas[run.node.name])
 
-    def _repeat_claim(self, run: SimProcess, _: replica_runs.RepeatClaim) -> tuple[bool, None]:
+    def _repeat_claim(self, run: SimProcess, _: replica_runs.RepeatClaim) -> None:
         mirror = self.mirrors[run.machine.name]
         self._request_claim(mirror, mirror.replicas[run.node.name])
-        return False, None
 
-    def _await_retry(self, run: SimProcess, request: replica_runs.AwaitRetry) -> tuple[bool, None]:
+    def _await_retry(self, run: SimProcess, request: replica_runs.AwaitRetry) -> object:
         self.sim.schedule(request.duration_s, partial(self.sim.answer, run, None))
-        return True, None
+        return ANSWER_LATER
 
     # ------------------------------------------------------------------------------------------------------- starts
 
-    def prepare_start(self, start: Handler, worker: SimProcess, request: Start) -> tuple[bool, Any]:
+    def prepare_start(self, start: Handler, worker: SimProcess, request: Start) -> object:
         """Run the table for the service's replicated data, and wait for its device. Then ``start`` answers, later."""
         names = describe_service(request.sid, request.config).replicas
         if not names:
@@ -230,7 +229,7 @@ class Replicas:
                 start(worker, request)
 
         self._run(worker.node, name, prepare(), worker.root)
-        return True, None
+        return ANSWER_LATER
 
     def _await_device(self, worker: SimProcess, name: str) -> RequestGenerator[None]:
         mirror = self.mirrors.get(name)
@@ -297,7 +296,7 @@ def _find_service(sid: str, config: Config) -> str:
 class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     """The driver of all types."""
 
-    def __init__(self, sim: SimulatorCore, node: Node) -> None:
+    def __init__(self, sim: SimulatorControl, node: Node) -> None:
         super().__init__(_NO_HOME, node.name)
         self._sim, self._services, self._machine = sim, sim.services, node
 
@@ -421,7 +420,7 @@ class CopyDriver(SimulatedDriver):
 
 
 class _Records(StartRecords):
-    def __init__(self, sim: SimulatorCore, node: str) -> None:
+    def __init__(self, sim: SimulatorControl, node: str) -> None:
         self._configs, self._parts = sim.services.started[node], sim.services.started_parts[node]
 
     def read(self, sid: str) -> Config | None:
@@ -456,7 +455,7 @@ class SimulatedHost(ServiceHost):
     """A simulated node. Its operations take no time, because the handler of each request has waited for them."""
 
     def __init__(
-        self, sim: SimulatorCore, replicas: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver
+        self, sim: SimulatorControl, replicas: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver
     ) -> None:
         self._sim, self._node, self._driver = sim, node, driver(sim, node)
         self._replicas = replicas
@@ -509,7 +508,7 @@ class SimulatedHost(ServiceHost):
 PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
 
 
-def track_health(sim: SimulatorCore, lrm: SimProcess) -> HealthTracker:
+def track_health(sim: SimulatorControl, lrm: SimProcess) -> HealthTracker:
     """Return the tracker for a new LRM."""
 
     def begin(monitor: Monitor) -> None:

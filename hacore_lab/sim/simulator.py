@@ -49,10 +49,10 @@ from hacore.core.protocol.requests import (
 )
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_links import Clones
-from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import Replicas, track_health
-from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import SafetyChecker
 from hacore_lab.table_stepper import use_table_stepper
 
@@ -80,7 +80,7 @@ class ProcessObserver(Protocol):
     def on_node_off(self, node: Node, reason: str) -> None: ...
 
 
-class Simulator(SimulatorCore):
+class Simulator(SimulatorControl):
     """Nodes, store and clock; the same arguments give the same run, event by event."""
 
     def __init__(
@@ -115,7 +115,7 @@ class Simulator(SimulatorCore):
         """The settings that an operator must keep."""
         self.ends_slow_shutdowns = True
         """Whether an operator powers off a node whose shutdown does not end."""
-        self.checker: SafetyChecker = SafetyChecker(self)
+        self.checker = SafetyChecker(self)
         self.replicas = Replicas(self, tables)
         self.handler = RequestHandler(self, self.replicas)
         self.clones = Clones(self)
@@ -439,16 +439,11 @@ class Simulator(SimulatorCore):
             if not process.alive or not root.alive:
                 return
             if root.paused:
-                process.next_step = partial(self._handle, process, request)
+                process.next_step = partial(self.handler.answer, process, request)
                 return
-            is_pending, answer = handle(process, request)
-            if is_pending:
+            answer = handle(process, request)
+            if answer is ANSWER_LATER:
                 return
-
-    def _handle(self, process: SimProcess, request: Request[Any]) -> None:
-        is_pending, answer = self.handler.handle(process, request)
-        if not is_pending:
-            self._send(process, answer)
 
     def finish(self, process: SimProcess, result: Any) -> None:
         if process.kind == "worker":

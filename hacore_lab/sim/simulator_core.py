@@ -1,25 +1,17 @@
-"""The state of a simulated cluster, its event log, and the interface through which its parts control the simulator.
-
-Request handlers, fencing devices and checkers depend on this module, and the simulator depends on them.
-"""
+"""The state of a simulated cluster, its time, and its event log."""
 
 from __future__ import annotations
 
 import heapq
 import random
-from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
-from typing import Any, Protocol, TypeAlias
-
-import msgspec
+from typing import Any, TypeAlias
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Job, Outcome, Transact
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
-from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 
 Event: TypeAlias = dict[str, Any]
@@ -41,10 +33,6 @@ class EventLog:
         if "lock" in shown and kind.startswith("lock_"):
             shown["lock"] = lock_name(shown["lock"])
         self.entries.append({"t": _int_if_whole(t), "actor": actor, "event": kind, **shown})
-
-    def write(self, path: Path) -> None:
-        """Write the events as JSON lines."""
-        path.write_bytes(b"".join(msgspec.json.encode(event) + b"\n" for event in self.entries))
 
 
 def _int_if_whole(value: Any) -> Any:
@@ -104,42 +92,8 @@ class EventQueue:
 MAX_LOG_LINES = 600
 
 
-class ClusterObserver(Protocol):
-    """Is called after each event that could break a property."""
-
-    def on_copy_stop(self, node: Node, sid: str) -> None: ...
-
-    def on_service_running(self, node: Node, sid: str) -> None: ...
-
-    def on_service_action(self, node: Node, sid: str, action: str) -> None: ...
-
-    def on_promotion(self, mirror: Mirror, replica: Replica) -> None: ...
-
-    def on_mirror_changed(self, mirror: Mirror) -> None: ...
-
-    def on_deadline_accepted(self, node: Node, deadline_s: float) -> None: ...
-
-    def on_lease_agreed(self, crm: SimProcess, node: Node) -> None: ...
-
-    def on_watchdog_closed(self, node: Node) -> None: ...
-
-    def on_commit(
-        self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None
-    ) -> None: ...
-
-    def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None: ...
-
-    def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None: ...
-
-    def on_workers_ended(self, lrm: SimProcess) -> None: ...
-
-    def on_reset(self, node: Node) -> None: ...
-
-
-class SimulatorCore(EventQueue, ABC):
-    """Nodes, store, services and logs; and, as abstract methods, the control of nodes and processes."""
-
-    checker: ClusterObserver
+class SimulatorCore(EventQueue):
+    """Nodes, store, services and logs."""
 
     def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
         super().__init__()
@@ -190,39 +144,3 @@ class SimulatorCore(EventQueue, ABC):
         return not self.needs_majority or 2 * sum(
             peer.powered and not peer.cut_off for peer in self.nodes.values()
         ) > len(self.nodes)
-
-    @abstractmethod
-    def boot(self, name: str) -> None:
-        """Start a node and its daemons, if it is off."""
-
-    @abstractmethod
-    def power_off(self, name: str, reason: str) -> None:
-        """End everything on the node at once."""
-
-    @abstractmethod
-    def power_on_later(self, name: str) -> None:
-        """Power on the node after a random time, if the run has an operator."""
-
-    @abstractmethod
-    def spawn(self, lrm: SimProcess, job: Job) -> None:
-        """Start a worker of an LRM."""
-
-    @abstractmethod
-    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
-        """Take a process's next step, at once or when the process is resumed."""
-
-    @abstractmethod
-    def answer(self, process: SimProcess, answer: Any) -> None:
-        """Answer the request for which a process waits."""
-
-    @abstractmethod
-    def finish(self, process: SimProcess, result: Any) -> None:
-        """Process the result of a worker, or of a daemon's round."""
-
-    @abstractmethod
-    def wake(self, process: SimProcess) -> None:
-        """End a process's sleep, after a moment."""
-
-    @abstractmethod
-    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
-        """Let a transaction happen now. ``process`` None: an operator's."""

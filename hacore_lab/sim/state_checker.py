@@ -137,12 +137,9 @@ class SafetyChecker:
     def check_guarded(self) -> None:
         for node in self.sim.nodes.values():
             if node.running and not node.armed:
-                for sid in sorted(node.running):
-                    if not self._may_run_unguarded(node, sid):
-                        state = self.read_records()[sid]["state"]
-                        self.fail(
-                            properties.SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded"
-                        )
+                for sid in self.find_guarded_services(node):
+                    state = self.read_records()[sid]["state"]
+                    self.fail(properties.SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
 
     def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
         for key, value in writes.items():

@@ -28,18 +28,15 @@ from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
 from hacore_lab.trace_check.decoding import ROUNDING_S, decode_answer
 from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
 
-CLIENT_FACTS = frozenset(
-    {
-        "OPEN_REQUESTED",
-        "RESUME_REQUESTED",
-        "MOVE_REQUESTED",
-        "CLOSE_REQUESTED",
-        "CLIENT_VANISHED",
-        "MESSAGE_WAITING",
-        "CLIENT_LOST",
-        "LAST_CLIENT",
-    }
-)
+REQUEST_FACTS = {
+    (False, "open"): "OPEN_REQUESTED",
+    (False, "resume"): "RESUME_REQUESTED",
+    (True, "keepalive"): "MOVE_REQUESTED",
+    (True, "close"): "CLOSE_REQUESTED",
+    (True, "gone"): "CLIENT_VANISHED",
+}
+"""The fact that a message makes true, by whether its client is admitted, and by its verb."""
+CLIENT_FACTS = {*REQUEST_FACTS.values(), "MESSAGE_WAITING", "CLIENT_LOST", "LAST_CLIENT"}
 
 
 class ClientTracker:
@@ -60,24 +57,17 @@ class ClientTracker:
         if self.admitted.keys() == {client}:
             facts.add("LAST_CLIENT")
         if self.message:
-            asks = {
-                (False, "open"): "OPEN_REQUESTED",
-                (False, "resume"): "RESUME_REQUESTED",
-                (True, "keepalive"): "MOVE_REQUESTED",
-                (True, "close"): "CLOSE_REQUESTED",
-            }
-            asks[True, "gone"] = "CLIENT_VANISHED"
-            facts |= {asks[key] for key in [(client in self.admitted, self.message["verb"])] if key in asks}
-            facts |= {"MESSAGE_WAITING"} if self.message["verb"] != "gone" else set()
+            if fact := REQUEST_FACTS.get((client in self.admitted, self.message["verb"])):
+                facts.add(fact)
+            if self.message["verb"] != "gone":
+                facts.add("MESSAGE_WAITING")
         return facts
 
     def check_line(self, line: Line) -> Iterator[TraceProblem]:
         message = line.answer("Message") if line.request == "Receive" else None
         if message is not None:
             if self.message and "MESSAGE_WAITING" in self.facts():
-                yield TraceProblem.at(
-                    CLIENT_CONFORMANCE, "a new message, but the previous one was not processed", line, *self._evidence()
-                )
+                yield self._make_problem("a new message, but the previous one was not processed", line)
             if self.reported_state != self.state:
                 yield TraceProblem.at(
                     CLIENT_CONFORMANCE, f"a new message, but state {self.state} was not reported", line
@@ -98,17 +88,16 @@ class ClientTracker:
         accepted, deadline_s = line.fields["reply"].get("Accepted"), self.admitted.get(message["client"])
         if message["verb"] == "resume" and accepted and deadline_s not in {None, accepted["deadline_s"]}:
             text = f"a client resumes with the deadline {accepted['deadline_s']:.3f} instead of {deadline_s:.3f}"
-            yield TraceProblem.at(CLIENT_CONFORMANCE, text, line, *self._evidence())
+            yield self._make_problem(text, line)
         if line.fields["client"] != message["client"]:
-            yield TraceProblem.at(
-                CLIENT_CONFORMANCE,
-                f"a reply to client {line.fields['client']}, which did not send the last message",
-                line,
-                *self._evidence(),
+            yield self._make_problem(
+                f"a reply to client {line.fields['client']}, which did not send the last message", line
             )
 
-    def _evidence(self) -> list[Line]:
-        return [self.message_line] if self.message_line else []
+    def _make_problem(self, text: str, line: Line) -> TraceProblem:
+        """Return the problem of a line that does not fit the last message."""
+        evidence = [self.message_line] if self.message_line else []
+        return TraceProblem.at(CLIENT_CONFORMANCE, text, line, *evidence)
 
     def _check_row(self, line: Line) -> Iterator[TraceProblem]:
         table = TABLES["watchdog"]
@@ -116,7 +105,7 @@ class ClientTracker:
         used = {fact.name for fact in table.facts_of(row.state)}
         for fact in sorted(used & CLIENT_FACTS & (recorded ^ self.facts())):
             truth = "did not hold" if fact in recorded else "held"
-            yield TraceProblem.at(CLIENT_CONFORMANCE, f"{fact} {truth}", line, *self._evidence())
+            yield self._make_problem(f"{fact} {truth}", line)
         if "DEADLINE_AHEAD" in used and self.message and self.message_line:
             deadline, ahead = self.message["deadline_s"], "DEADLINE_AHEAD" in recorded
             if (deadline > line.t + ROUNDING_S and not ahead) or (
@@ -297,6 +286,10 @@ class TableChecker:
         elif line.fields.get("event") == "watchdog_state":
             yield from self._check_missing_effect(line)
 
+    def _make_problem(self, text: str, line: Line) -> TraceProblem:
+        """Return the problem of a line that does not fit the last row."""
+        return TraceProblem.at(TABLE_CONFORMANCE, text, line, self.last_row_line)
+
     def _is_unguarded_stop(self, line: Line) -> bool:
         """Whether the line is one of the effects of STOP_UNGUARDED, which may have none or several."""
         is_stop = (
@@ -312,12 +305,7 @@ class TableChecker:
             yield TraceProblem.at(TABLE_CONFORMANCE, f"there is no row {line.row} in the table {self.table.name}", line)
             return
         if self.state and row.state != self.state:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"{row.id} leaves {row.state}, but the machine is in {self.state}",
-                line,
-                self.last_row_line,
-            )
+            yield self._make_problem(f"{row.id} leaves {row.state}, but the machine is in {self.state}", line)
         yield from self._check_guard(row, line)
         if recorded["from"] != row.state or recorded["to"] != row.target:
             yield TraceProblem.at(
@@ -326,11 +314,8 @@ class TableChecker:
                 line,
             )
         if not self.has_read and any(fact.source is FactSource.READ for fact in self.table.facts_of(row.state)):
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"{row.id} depends on what was read, but nothing was read since the last row",
-                line,
-                self.last_row_line,
+            yield self._make_problem(
+                f"{row.id} depends on what was read, but nothing was read since the last row", line
             )
         has_visible_effect = any(action.name in REQUEST_OF_ACTION for action in row.do)
         self.state, self.pending_row, self.last_row_line, self.has_read = (
@@ -347,9 +332,7 @@ class TableChecker:
             if has_heartbeat and due.effect is HEARTBEAT:
                 return
         if due and due.effect and due.effect.name not in SKIPPABLE_ACTIONS and due.id not in SKIPPABLE_ROWS:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE, f"{due.id} has no effect: {due.effect} should follow", line, self.last_row_line
-            )
+            yield self._make_problem(f"{due.id} has no effect: {due.effect} should follow", line)
 
     def _check_guard(self, row: Row, line: Line) -> Iterator[TraceProblem]:
         facts = set(line.fields["facts"])
@@ -358,37 +341,22 @@ class TableChecker:
             yield TraceProblem.at(TABLE_CONFORMANCE, f"no guard in {row.state} uses {_format_facts(unused)}", line)
         first = self.table.find_row(row.state, lambda fact: fact.name in facts)
         if first is not row:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"given {_format_facts(facts)}, {first.id} fires, not {row.id}",
-                line,
-            )
+            text = f"given {_format_facts(facts)}, {first.id} fires, not {row.id}"
+            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
 
     def _check_effect(self, line: Line) -> Iterator[TraceProblem]:
         due, self.pending_row = self.pending_row, None
         action = due.effect if due else None
         if action is None or REQUEST_OF_ACTION.get(action.name) != line.request:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE, f"{line.request} is not the effect of a row", line, self.last_row_line
-            )
+            yield self._make_problem(f"{line.request} is not the effect of a row", line)
         elif action.name in ALLOWED_WRITES:
             if heartbeat_key(line.node) in line.fields["writes"]:
                 self.has_heartbeat = action is not HEARTBEAT and line.commit_revision > 0
             if not ALLOWED_WRITES[action.name](line.node, line.fields["writes"]):
                 keys = ", ".join(line.fields["writes"]) or "nothing"
-                yield TraceProblem.at(
-                    TABLE_CONFORMANCE,
-                    f"{action} must not write {keys} like this",
-                    line,
-                    self.last_row_line,
-                )
+                yield self._make_problem(f"{action} must not write {keys} like this", line)
         elif action.name in ANSWER_OF_ACTION and ANSWER_OF_ACTION[action.name] not in line.fields["reply"]:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"{action} does not answer {', '.join(line.fields['reply'])}",
-                line,
-                self.last_row_line,
-            )
+            yield self._make_problem(f"{action} does not answer {', '.join(line.fields['reply'])}", line)
 
 
 def check_steps(process_run: ProcessRun) -> Iterator[TraceProblem]:
@@ -453,11 +421,8 @@ class DecisionChecker:
         facts = set(decision["facts"])
         first = TABLES[name].find_row(row.state, lambda fact: fact.name in facts)
         if first is not row:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"{subject}: given {_format_facts(facts)}, {first.id} fires, not {row.id}",
-                line,
-            )
+            text = f"{subject}: given {_format_facts(facts)}, {first.id} fires, not {row.id}"
+            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
         self.states[name, subject] = row.target
 
     def _check_written(self, written: Mapping[tuple[str, str], str], line: Line) -> Iterator[TraceProblem]:

@@ -187,8 +187,8 @@ class _SpecTraceBuilder:
     def steps(self) -> Iterator[SpecStep]:
         """Yield the steps. Raises OutsideSpecError at the first thing that the specification does not cover."""
         for line in self.lines:
-            if line.daemon == "hardware":
-                yield from self._hardware_steps(line)
+            if line.daemon == "hardware" and line.fields.get("event") in NODE_DOWN_EVENTS:
+                yield from self._crash_steps(line.node, line)
             elif line.daemon == "lrm" and line.worker:
                 yield from self._worker_steps(line)
             elif line.daemon == "lrm":
@@ -197,10 +197,6 @@ class _SpecTraceBuilder:
                 yield from self._master_steps(line)
 
     # ------------------------------------------------------------------------------------------------- hardware
-
-    def _hardware_steps(self, line: Line) -> Iterator[SpecStep]:
-        if line.fields.get("event") in NODE_DOWN_EVENTS:
-            yield from self._crash_steps(line.node, line)
 
     def _crash_steps(self, node: str, line: Line) -> Iterator[SpecStep]:
         if self.phase.get(node) != "off":

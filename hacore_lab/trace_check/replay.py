@@ -154,9 +154,8 @@ class _ReplayedProcess:
         expected = as_recorded(request_fields(self.next_request))
         recorded = {key: value for key, value in line.fields.items() if key not in ENVELOPE_KEYS}
         if expected != recorded:
-            return TraceProblem.at(
-                REPLAY, f"a replay would {_describe_line(expected)}, not {_describe_line(recorded)}", line
-            )
+            wanted, found = (shorten(str(fields), MAX_SHOWN_CHARS) for fields in (expected, recorded))
+            return TraceProblem.at(REPLAY, f"a replay would write {wanted}, not {found}", line)
         try:
             answer = decode_answer(expected.get("request", ""), line.fields.get("answer"))
             self.next_request = self.requests.send(answer)
@@ -165,20 +164,6 @@ class _ReplayedProcess:
         except (msgspec.ValidationError, TypeError, ValueError, AttributeError, KeyError) as problem:
             return TraceProblem.at(REPLAY, f"an invalid answer: {problem}", line)
         return None
-
-
-def _describe_line(fields: dict[str, Any]) -> str:
-    """Describe a line briefly, as the continuation of "it would"."""
-    if "row" in fields:
-        facts = ", ".join(fields["facts"]) or "no fact"
-        return f"fire {fields['row']} given {facts}"
-    if "event" in fields:
-        return f"report {fields['event']} {fields['about']}"
-    arguments = {key: value for key, value in fields.items() if key != "request"}
-    return shorten(
-        f"request {fields['request']} {arguments}",
-        MAX_SHOWN_CHARS,
-    )
 
 
 def _run_rounds(daemon: Daemon) -> RequestGenerator:

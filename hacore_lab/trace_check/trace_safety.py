@@ -123,12 +123,34 @@ class TraceSafetyChecker:
             yield from self._check_deadline(process, line)
             if line.worker is not None:
                 yield from self._check_worker(moment, line.worker[0])
-            elif line.request == "FindServices":
+            else:
+                yield from self._check_request(process, moment)
+
+    def _check_request(self, process: _Process, moment: TimedLine) -> Iterator[TraceProblem]:
+        line = moment.line
+        match line.request:
+            case "Read":
+                yield from self._check_read(process, line)
+            case "Transact":
+                yield from self._check_transaction(process, line)
+            case "Spawn":
+                yield from self._check_spawn(process, line)
+            case "ResumeWatchdog":
+                yield from self._check_resume(process, line)
+            case "CloseWatchdog":
+                yield from self._check_close(process, line)
+            case "OpenWatchdog" | "KeepAlive" if line.answer("Accepted") is not None:
+                process.deadline = line.fields["deadline_s"], line
+            case "EndOrphans":
+                process.has_ended_orphans = line.fields["answer"] is True
+            case "KillServices":
+                self._record_kill(process, line)
+            case "CollectOutcomes":
+                self._record_outcomes(process, line)
+            case "FindServices":
                 self._record_presence(moment)
-            elif line.request == "CollectPowerOutcomes":
+            case "CollectPowerOutcomes":
                 self.powered_off.update(_find_power_offs(line))
-            elif line.request in _CHECKS:
-                yield from _CHECKS[line.request](self, process, line)
 
     # ------------------------------------------------------------------------------------------------- the store
 
@@ -198,7 +220,7 @@ class TraceSafetyChecker:
             line.fields["writes"][key],
             properties.ONE_MASTER if key == MANAGER_LOCK_KEY else properties.ONE_LOCK_OWNER,
         )
-        before = (self.documents.get(key) or (0, None, line))[1] or {"owner": "", "token": 0, "renewals": 0}
+        before = self._get_value(key) or {"owner": "", "token": 0, "renewals": 0}
         owner = self.token_owners.setdefault((key, lock["token"]), process)
         if not process.is_same(owner) and (lock["owner"] or before["token"] != lock["token"]):
             text = f"the token {lock['token']} of '{key}' belongs to another process"
@@ -224,10 +246,12 @@ class TraceSafetyChecker:
 
     # ------------------------------------------------------------------------------------------- fencing, recovery
 
-    def _status(self) -> Mapping[str, Any]:
-        known = self.documents.get(STATUS)
-        status: Mapping[str, Any] = valid_value(STATUS, known[1] if known else None)
-        return status
+    def _get_value(self, key: str) -> Any:
+        """Return the last known value of a document; None if no line has shown it."""
+        return self.documents[key][1] if key in self.documents else None
+
+    def _status(self) -> Any:
+        return valid_value(STATUS, self._get_value(STATUS))
 
     def _check_fencing(self, line: Line) -> Iterator[TraceProblem]:
         for key, lock in line.fields["writes"].items():
@@ -242,8 +266,7 @@ class TraceSafetyChecker:
     def _was_stopped_for_reboot(self, record: Mapping[str, Any]) -> bool:
         """Whether the LRM has reported the stop of a frozen service: see the row service.freeze.not_returned."""
         key = f"lrm/{record['node']}"
-        known = self.documents.get(key)
-        results = valid_value(key, known[1] if known else None).get("results", {})
+        results = valid_value(key, self._get_value(key)).get("results", {})
         return bool(record["state"] == "freeze" and results.get(record["request_id"]) == "success")
 
     def _check_recovery(self, line: Line) -> Iterator[TraceProblem]:
@@ -257,7 +280,7 @@ class TraceSafetyChecker:
                 continue
             node = record["node"] if record["node"] == was.get("target") else was["node"]  # a move may have just ended
             key = agent_lock_key(node)
-            lock = (self.documents.get(key) or (0, None, line))[1] or {"owner": ""}
+            lock = self._get_value(key) or {"owner": ""}
             is_fenced = lock["owner"] == FENCING_OWNER and key in line.fields["checks"]
             is_off = was["state"] in UNGUARDED_STATES and node in off_nodes
             if not (is_fenced or is_off or self._was_stopped_for_reboot(was)):
@@ -364,14 +387,13 @@ class TraceSafetyChecker:
             yield TraceProblem.at(properties.ACK_ONCE, text, line)
         process.workers[job["sid"], job["request_id"]] = line
 
-    def _record_outcomes(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
+    def _record_outcomes(self, process: _Process, line: Line) -> None:
         for outcome in line.fields["answer"]:
             process.workers.pop((outcome["sid"], outcome["request_id"]), None)
             if Purpose.from_request_id(outcome["request_id"]) is not Purpose.UPKEEP:
                 process.outcomes[outcome["request_id"]] = outcome["code"]
-        yield from ()
 
-    def _record_kill(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
+    def _record_kill(self, process: _Process, line: Line) -> None:
         """Record a kill of the node's services."""
         # Outcomes that were not published are discarded, so their requests may be executed again.
         process.outcomes.clear()
@@ -380,18 +402,8 @@ class TraceSafetyChecker:
             process.workers.clear()
             for job in line.fields["jobs"]:
                 self.running_on.get(job["sid"], {}).pop(line.node, None)
-        yield from ()
-
-    def _record_orphans(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        process.has_ended_orphans = line.fields["answer"] is True
-        yield from ()
 
     # ------------------------------------------------------------------------------------------------ the watchdog
-
-    def _record_deadline(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        if line.answer("Accepted") is not None:
-            process.deadline = line.fields["deadline_s"], line
-        yield from ()
 
     def _check_resume(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
         if (accepted := line.answer("Accepted")) is not None:
@@ -432,20 +444,6 @@ class TraceSafetyChecker:
             process.deadline = None
             text = f"still runs {line.t - deadline:.2f} s after its watchdog's deadline"
             yield TraceProblem.at(properties.RESET_IN_TIME, text, line, deadline_line)
-
-
-_CHECKS = {
-    "Read": TraceSafetyChecker._check_read,
-    "Transact": TraceSafetyChecker._check_transaction,
-    "Spawn": TraceSafetyChecker._check_spawn,
-    "CollectOutcomes": TraceSafetyChecker._record_outcomes,
-    "KillServices": TraceSafetyChecker._record_kill,
-    "EndOrphans": TraceSafetyChecker._record_orphans,
-    "ResumeWatchdog": TraceSafetyChecker._check_resume,
-    "OpenWatchdog": TraceSafetyChecker._record_deadline,
-    "KeepAlive": TraceSafetyChecker._record_deadline,
-    "CloseWatchdog": TraceSafetyChecker._check_close,
-}
 
 
 LOCK_PREFIX = agent_lock_key("")

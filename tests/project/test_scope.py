@@ -22,7 +22,7 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 80,
-    "options": 250,
+    "options": 241,
     "settings of a service": 12,
     "settings of the cluster": 14,
     "settings of the timing": 23,

@@ -7,6 +7,7 @@ Exit codes: 0 success; 1 the events differ from the expected ones (--check); 2 i
 from __future__ import annotations
 
 import argparse
+import json
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -32,7 +33,7 @@ def main(arguments: Sequence[str]) -> int:
         print(problem, file=sys.stderr)
         return 2
     if options.events:
-        events.write(options.events)
+        options.events.write_text("".join(f"{json.dumps(event)}\n" for event in events.entries))
     for event in events.entries:
         print(format_event(event))
     for name, text in simulator.hardware.violation_log.violations.items():

@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
 from hacore.node.trace.format import ROUTINE_ROWS
-from hacore_lab.local.demo import TIMING, Demo
+from hacore_lab.local.demo import Demo
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.scenario_runner import ScenarioRun
@@ -297,7 +297,7 @@ def _bullet_list(items: Iterable[str]) -> str:
 def main() -> None:
     real = Coverage()
     with TemporaryDirectory(prefix="hacore-demo-") as directory:
-        Demo(Path(directory), TIMING, lambda _: None).run()
+        Demo(Path(directory), lambda _: None).run()
         real.add(read_traces([Path(directory)]))
     PAGE_PATH.parent.mkdir(exist_ok=True)
     PAGE_PATH.write_text(coverage_page(measure_simulated(), real, model_rows(TABLES), UNREACHABLE_ROWS))

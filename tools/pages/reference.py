@@ -207,7 +207,7 @@ Later releases may add codes.
 
 | where | how |
 |---|---|
-| command line | `hacore status --json`: each entry of `warning_details` has `code`, `subject` and `text` |
+| command line | `hacore status --json`: each entry of `warnings` has `code`, `subject` and `text` |
 | Prometheus | `hacore_warning{code="service_error",subject="proc:web"}` is 1 while the warning applies |
 | [Python](api.md) | `cluster.status().warnings` and the `warnings` of each operation, with the enum `WarningCode` |
 

@@ -23,7 +23,6 @@ from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
 from hacore.admin.api.store_access import describe_service, open_as_operator, read
-from hacore.admin.explain.codes import Condition
 from hacore.core.documents.schema import resources_of
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
@@ -108,17 +107,11 @@ class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillCont
         """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError."""
         return query_devices(self.store, node, timeout_s)
 
-    def doctor(self) -> list[Condition]:
-        """Return what is wrong with the cluster, and with this machine as its node."""
-        from hacore.admin.api.doctor import run_checks
-
-        return list(run_checks(self.directory))
-
     def why(self) -> Explainer:
         """Return an explainer, as in ``cluster.why().fenced("node1")``."""
         from hacore.admin.api.history import Explainer
 
-        return Explainer(self.store, self._status_reader)
+        return Explainer(self._status_reader)
 
     def history(self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None) -> HistoryReport:
         """Return the recorded decisions, events and changes; with ``subject``, only those of that service or node.

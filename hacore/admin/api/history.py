@@ -16,7 +16,6 @@ from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.history_store import read_history
-from hacore.node.stores import Store
 
 
 @dataclass(frozen=True)
@@ -79,8 +78,8 @@ def _list_nodes(entry: Entry) -> list[str]:
 class Explainer:
     """The result of ``Cluster.why``. Its methods read the store, and raise NotFoundError without such an event."""
 
-    def __init__(self, store: Store, reader: StatusReader) -> None:
-        self._store, self._reader = store, reader
+    def __init__(self, reader: StatusReader) -> None:
+        self._store, self._reader = reader.store, reader
 
     def fenced(self, node: str) -> Answer:
         """Explain why the node was fenced or reset last."""

@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers
-from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, read_etcd_space
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.core.evidence.observations import EtcdHealth
@@ -96,8 +96,9 @@ class ClusterCollector(Collector):
     def _read_samples(self) -> Samples:
         yield from _machine_samples(self._monitor.directory)
         try:
-            status, space = self._monitor.status(with_power=False), self._monitor.etcd_space()
-            health = self._monitor.etcd_health()
+            status, space, health = self._monitor.read(
+                lambda reader: (reader.read(with_power=False), read_etcd_space(reader.store), reader.read_health())
+            )
         except StoreError as problem:
             self._report(str(problem))
             yield "hacore_store_up", [], False

@@ -139,13 +139,6 @@ class DeviceStatus(Struct, frozen=True):
     problem: str
 
 
-def list_agents() -> dict[str, str]:
-    """Return the fence agents on this machine, each with the reason why it cannot be used, or with ""."""
-    from hacore.admin.machine.fence_devices import find_agents
-
-    return find_agents(VALIDATION_TIMEOUT_S)
-
-
 def format_parameters(parameters: Mapping[str, Any]) -> str:
     """Format the parameters of a device, given as JSON, as NAME=VALUE and NAME=file:FILE."""
     texts = {name: value if isinstance(value, str) else f"file:{value['file']}" for name, value in parameters.items()}

@@ -6,12 +6,12 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 from msgspec import Struct, to_builtins
 
@@ -43,8 +43,6 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.history.cluster_history import ClusterHistory
-from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
@@ -66,8 +64,6 @@ class ClusterStatus(Struct, frozen=True):
     disarm: Disarm | None
     shutdown: bool
     """Whether all services are stopped by `hacore shutdown`."""
-    infeasible_rules: dict[str, list[str]]
-    """By rule: why it is not followed."""
     invalid: list[InvalidDocument]
     replicas: list[ReplicaStatus] = []
     warnings: list[Condition] = []
@@ -83,13 +79,8 @@ class ClusterStatus(Struct, frozen=True):
         return [warning for warning in self.warnings if warning.code.severity is Severity.OUTDATED]
 
     def to_json(self) -> dict[str, Any]:
-        """Return the JSON form, in which ``warnings`` has the texts and ``warning_details`` also the codes."""
-        return {
-            **to_builtins(self),
-            "outdated": [warning.text for warning in self.outdated],
-            "warnings": [warning.text for warning in self.warnings],
-            "warning_details": to_builtins(self.warnings),
-        }
+        """Return the JSON form, in which ``outdated`` has only the texts."""
+        return {**to_builtins(self), "outdated": [warning.text for warning in self.outdated]}
 
 
 def build_status(view: ClusterView) -> ClusterStatus:
@@ -105,7 +96,6 @@ def build_status(view: ClusterView) -> ClusterStatus:
         refusals=view.manager.refusals,
         disarm=view.manager.disarm,
         shutdown=view.manager.shutdown,
-        infeasible_rules=dict(view.rules.infeasible),
         invalid=view.invalid,
         replicas=view.replicas,
         warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
@@ -117,6 +107,13 @@ def read_health(store: Store) -> EtcdHealth | None:
     if isinstance(store, RelayedStore):
         return store.fetch_health()
     return read_member_health(store.gateway) if isinstance(store, EtcdStore) else None
+
+
+def read_etcd_space(store: Store) -> SpaceReport | None:
+    """Return the size and quota of etcd's members; None for other stores."""
+    if isinstance(store, RelayedStore):
+        return store.fetch_space()
+    return read_space(store.gateway) if isinstance(store, EtcdStore) else None
 
 
 def diagnose_outage(directory: Path) -> list[Condition]:
@@ -147,7 +144,7 @@ class StatusReader:
     """Reads the status. The owner of the manager lock may be dead, so the reader observes the lock's renewals."""
 
     def __init__(self, directory: Path, store: Store) -> None:
-        self._directory, self._store = directory, store
+        self._directory, self.store = directory, store
         self._tracker, self._documents = ChangeTracker(), DocumentFilter()
         self._read_s = self._health_due_s = 0.0
         self._health: EtcdHealth | None = None
@@ -158,7 +155,9 @@ class StatusReader:
 
     def read_view(self, *, with_power: bool = True) -> ClusterView:
         """Return the documents, and what the peers and etcd's members report. Raises StoreError."""
-        view = self.read_documents(self._read_power() if with_power else LocalPower({}))
+        local = self._read_power() if with_power else LocalPower({})
+        unchecked, has_master = self._watch_master() if local else (read_unchecked(self.store), False)
+        view = ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service)
         # Pings may take time, so they are sent only if a node may hold its lock without renewing it.
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
@@ -168,13 +167,8 @@ class StatusReader:
     def read_health(self) -> EtcdHealth | None:
         """Return the health of etcd, at most HEALTH_INTERVAL_S older than the last status; None for other stores."""
         if self._read_s >= self._health_due_s:
-            self._health, self._health_due_s = read_health(self._store), self._read_s + HEALTH_INTERVAL_S
+            self._health, self._health_due_s = read_health(self.store), self._read_s + HEALTH_INTERVAL_S
         return self._health
-
-    def read_documents(self, local: LocalPower | None) -> ClusterView:
-        """Return the view of the documents alone, and whether a master is active. Raises StoreError."""
-        unchecked, has_master = self._watch_master() if local else (read_unchecked(self._store), False)
-        return ClusterView(unchecked, time_of_day_s(), has_master, local, describe_service)
 
     def _read_power(self) -> LocalPower | None:
         try:
@@ -190,7 +184,7 @@ class StatusReader:
             self._tracker = ChangeTracker()
         pause_s = 0.0
         while True:
-            snapshot, self._read_s = read_unchecked(self._store), now_s()
+            snapshot, self._read_s = read_unchecked(self.store), now_s()
             self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
             limit_s = timing_or_default(self._documents.apply(snapshot)).offline_s
             if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
@@ -206,6 +200,7 @@ class StatusReader:
 
 
 RELAY_VARIABLE = "HACORE_RELAY"
+A = TypeVar("A")
 
 
 def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
@@ -234,49 +229,21 @@ class ClusterMonitor:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self._exits = ExitStack()
-        self._connection: tuple[Store, StatusReader] | None = None
+        self._reader: StatusReader | None = None
 
-    def status(self, *, with_power: bool = True) -> ClusterStatus:
-        """Return the same as ``Cluster.status``. Without ``with_power``, a local cluster is treated like a real one."""
-        with self._connect() as (_, reader):
-            return reader.read(with_power=with_power)
-
-    def history(self) -> ClusterHistory:
-        """Return the cluster's history."""
-        with self._connect() as (store, _):
-            return read_history(store)
-
-    def view(self) -> ClusterView:
-        """Return what the status is built from."""
-        with self._connect() as (_, reader):
-            return reader.read_view()
-
-    def etcd_space(self) -> SpaceReport | None:
-        """Return the size and quota of etcd's members; None for other stores."""
-        with self._connect() as (store, _):
-            if isinstance(store, RelayedStore):
-                return store.fetch_space()
-            return read_space(store.gateway) if isinstance(store, EtcdStore) else None
-
-    def etcd_health(self) -> EtcdHealth | None:
-        """Return which of etcd's members work, and when the certificates expire; None for other stores."""
-        with self._connect() as (_, reader):
-            return reader.read_health()
-
-    def close(self) -> None:
-        self._connection = None
-        self._exits.close()
-
-    @contextmanager
-    def _connect(self) -> Iterator[tuple[Store, StatusReader]]:
-        if self._connection is None:
+    def read(self, query: Callable[[StatusReader], A]) -> A:
+        """Return the result of a query, such as ``StatusReader.read``."""
+        if self._reader is None:
             relay = os.environ.get(RELAY_VARIABLE)
             store = RelayedStore(Path(relay)) if relay else _open_for_reading(self.directory)
-            self._exits.enter_context(closing(store))
-            self._connection = store, StatusReader(self.directory, store)
+            self._reader = StatusReader(self.directory, store)
         try:
-            yield self._connection
+            return query(self._reader)
         except StoreError:
             self.close()
             raise
+
+    def close(self) -> None:
+        reader, self._reader = self._reader, None
+        if reader:
+            reader.store.close()

@@ -6,9 +6,9 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.processes import is_daemon
@@ -54,7 +54,6 @@ class WatchdogStatus:
     """By device: the processes that have opened it, as "PID (NAME)"."""
     modules: list[str]
     """The kernel modules that may drive a watchdog here."""
-    configured: str | None
     uses: str | None
     tested: str | None
     """The result of the last reset test."""
@@ -62,15 +61,6 @@ class WatchdogStatus:
     warning: str | None
     problem: str
     """Why the watchdog cannot be used; "" if it can."""
-
-    def to_json(self) -> dict[str, Any]:
-        """Return what ``hacore watchdog status --json`` prints."""
-        report = asdict(self)
-        held_by = report.pop("held_by")
-        for device, fields in zip(self.devices, report["devices"], strict=True):
-            fields.update(path=str(device.path), soft=device.is_softdog, held_by=held_by[device.path])
-            fields.update(distrusted=distrust_reason(device) or None, tested=str(device.reset_test or NEVER_TESTED))
-        return report
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +98,6 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
         devices=found,
         held_by={path: [_describe_process(pid) for pid in pids] for path, pids in held.items()},
         modules=driver_modules(watchdog_info.SYSTEM_ROOT),
-        configured=configured or None,
         uses=str(chosen.path) if chosen else None,
         tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
         why=why,

@@ -162,11 +162,10 @@ class LazyGroup(click.Group):
         formatter.write_text(HELP)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands only: the usage line and the text above it already explain the options."""
-        self.format_commands(ctx, formatter)
+        """List the commands by section, without blank lines, so that they fit on one screen.
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands by section, without blank lines, so that they fit on one screen."""
+        The options are left out, because the usage line and the text above it already explain them.
+        """
         for title, commands in SECTIONS.items():
             formatter.write_heading(title)
             with formatter.indentation():

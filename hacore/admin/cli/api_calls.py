@@ -9,6 +9,7 @@ import click
 
 from hacore.admin.api.control import Operation
 from hacore.admin.api.store_access import StoreConnection, connect_store
+from hacore.admin.cli.options import seconds_option
 from hacore.admin.cli.output import print_warnings
 
 if TYPE_CHECKING:
@@ -16,12 +17,8 @@ if TYPE_CHECKING:
 
 Connection = TypeVar("Connection", bound=StoreConnection)
 
-wait_option = click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(0),
-    metavar="SECONDS",
-    help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout.",
+wait_option = seconds_option(
+    "--wait", "wait_s", help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout."
 )
 
 

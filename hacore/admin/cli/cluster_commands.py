@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import textwrap
 from contextlib import suppress
 from pathlib import Path
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import asdict
 
 from hacore.admin.api.cluster_file import SETTING_TYPES
-from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, format_parameters, list_agents
+from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.options import dry_run_option, json_option, preset_option, timing_option, yes_option
-from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_json
+from hacore.admin.cli.options import (
+    dry_run_option,
+    json_option,
+    preset_option,
+    seconds_option,
+    timing_option,
+    yes_option,
+)
+from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_lines
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Secret, dump
@@ -96,13 +104,11 @@ EXIT_INCOMPLETE = 3
 
 
 @click.command()
-@click.option(
+@seconds_option(
     "--timeout",
     "timeout_s",
-    type=click.FloatRange(0),
     default=600,
     show_default=True,
-    metavar="SECONDS",
     help="Wait up to SECONDS, also for the store. The stops continue afterwards.",
 )
 @click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
@@ -218,16 +224,15 @@ def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 
 
 @fencing.command(short_help="List the installed fence agents, and whether they can be used.")
-@json_option
-def agents(as_json: bool) -> None:
+def agents() -> None:
     """List the fence agents installed on this machine, and whether hacore can use them.
 
     An agent can be used if it switches off the node itself, not only its storage or network, and can report the power.
     """
-    reasons = list_agents().items()
-    lines = format_columns((agent, "no" if reason else "yes", reason) for agent, reason in reasons)
-    answer = [{"agent": agent, "usable": not reason, "reason": reason} for agent, reason in reasons]
-    print_answer(answer, lines or ["no fence agents here; install the package fence-agents"], as_json)
+    from hacore.admin.machine.fence_devices import find_agents
+
+    rows = [(agent, "no" if reason else "yes", reason) for agent, reason in find_agents(VALIDATION_TIMEOUT_S).items()]
+    print_lines(format_columns(rows) or ["no fence agents here; install the package fence-agents"])
 
 
 @fencing.command("add", help=ADD_HELP, short_help="Add a device.")
@@ -308,9 +313,6 @@ def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None
     ctx.exit(1 if any(device.problem for device in devices) else 0)
 
 
-if TYPE_CHECKING:
-    from hacore.admin.api.timing import TimingReport
-
 TIMING_HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
 
 Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
@@ -344,45 +346,38 @@ Examples:
 @click.option(
     "--synthesise", is_flag=True, help="Compute the shortest safe timeouts, and show what goes wrong below them."
 )
-@click.option(
-    "--power", "power_s", type=click.FloatRange(0), metavar="SECONDS", help="Assume that power fencing takes SECONDS."
-)
-@json_option
+@seconds_option("--power", "power_s", help="Assume that power fencing takes SECONDS.")
 @click.pass_obj
-def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None, as_json: bool) -> None:
+def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None) -> None:
     from hacore.admin.api.timing import has_store, preview_timing
 
-    report, is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
-    minimum, lines = resolve_name(SYNTHESISE)(report.timing, timing) if synthesise else ({}, _format_report(report))
-    bound_s = None if power_s is None else report.timing.failover_with_power_fencing_s(power_s)
-    if as_json:
-        power = {} if bound_s is None else {"failover_with_power_fencing_s": bound_s}
-        answer = minimum or report.to_json() | power
-        print_json({"source": "cluster" if is_of_cluster else "defaults", "overrides": timing, **answer})
-        return
+    (result, derived), is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
+    lines = resolve_name(SYNTHESISE)(result, timing) if synthesise else _format_timing(result, derived)
     store = "its store" if has_store(directory) else "etcd"
     source = "the cluster in" if is_of_cluster else f"the defaults for {store}: there is no cluster in"
     changes = [f"{name}={value:g}" for name, value in timing.items()]
     changed = f", with {', '.join(changes)}" if changes else ""
     click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")
-    click.echo("\n".join(lines))
-    if bound_s is not None:
+    print_lines(lines)
+    if power_s is not None:
+        bound_s = result.failover_with_power_fencing_s(power_s)
         click.echo(f"At most {bound_s:.2f} s if fence devices report within {power_s:g} s that the node is off.")
-    if report.timing.election_s:
+    if result.election_s:
         click.echo("If the store pauses after the node's failure, as pmxcfs does, these times count from its return.")
     if changes and is_of_cluster and not synthesise and power_s is None:
         words = " ".join(f"timing.{change}" for change in changes)
         click.echo(f"Nothing was changed; to apply this timing, run `hacore settings set {words}`.")
 
 
-def _format_report(report: TimingReport) -> list[str]:
-    timing, (left_s, right_s), sentences = report.timing, report.inequality_s, field_docs(Timing)
+def _format_timing(timing: Timing, derived: list[str]) -> list[str]:
+    sentences = field_docs(Timing)
+    left_s, right_s = timing.lock_ttl_s * (1 - timing.drift), (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
     pause = f", and a pause of their node of {timing.pause_s:g} s" if timing.pause_s else ""
     tolerance = f"Services survive a network outage of {timing.outage_s:g} s{pause}."
     return [
         *format_columns(
-            ("", name, f"{value:g}", "derived" if name in report.derived else "", sentences.get(name, ""))
-            for name, value in report.values.items()
+            ("", name, f"{value:g}", "derived" if name in derived else "", sentences.get(name, ""))
+            for name, value in dataclasses.asdict(timing).items()
         ),
         "",
         f"Safe, because {SAFETY_INEQUALITY}:",

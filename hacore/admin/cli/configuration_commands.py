@@ -16,8 +16,15 @@ from hacore.admin.api.cluster_file import make_schema
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
-from hacore.admin.cli.options import check_options, cluster_file_argument, dry_run_option, json_option, restart_option
-from hacore.admin.cli.output import format_columns, print_answer, print_json
+from hacore.admin.cli.options import (
+    check_options,
+    cluster_file_argument,
+    dry_run_option,
+    json_option,
+    restart_option,
+    seconds_option,
+)
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.cli.plan_commands import dump_plan, format_change, format_plan, report_change
 from hacore.core.documents.redaction import MASK, has_inline_secret, mask_document
 from hacore.core.documents.rules import (
@@ -311,13 +318,7 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
     shell_complete=complete_service,
     help="Start, stop and restart the services with this one.",
 )
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(0),
-    metavar="SECONDS",
-    help="With --after or --requires: the longest wait (default: 300).",
-)
+@seconds_option("--timeout", "timeout_s", help="With --after or --requires: the longest wait (default: 300).")
 @click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
 @click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
 @click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")
@@ -398,7 +399,7 @@ def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
     """Show the document KEY, or its part at PATH, as JSON. Without KEY, list all documents."""
     documents = open_cluster().documents()
     if key is None:
-        click.echo("\n".join(documents.list_keys()))
+        print_lines(documents.list_keys())
     else:
         print_json(documents.read(key, path, secrets=secrets))
 
@@ -453,4 +454,4 @@ def repair_store(directory: Path, off: tuple[str, ...]) -> None:
     lines = [
         f"{repair.path}: kept revision {repair.revision}; the damaged files are in {repair.copy}" for repair in repaired
     ]
-    click.echo("\n".join([*lines, "in 10 s, run `hacore status`"]) if lines else "the store is not damaged")
+    print_lines([*lines, "in 10 s, run `hacore status`"] if lines else ["the store is not damaged"])

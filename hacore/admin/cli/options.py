@@ -6,7 +6,7 @@ import json
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -62,8 +62,12 @@ def needs_extra(extra: str) -> Iterator[None]:
         raise click.ClickException(f"{missing.name} is not installed: pip install hacore[{extra}]") from None
 
 
+seconds_option = partial(click.option, type=_SECONDS, metavar="SECONDS")
+"""Declares an option whose value is a duration."""
+FILE = click.Path(dir_okay=False, path_type=Path)
+EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-cluster_file_argument = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+cluster_file_argument = click.argument("path", metavar="FILE", type=FILE)
 restart_option = click.option(
     "--restart",
     type=click.Choice(("now", "later")),

@@ -36,6 +36,10 @@ def format_value(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
+def print_lines(lines: Iterable[str]) -> None:
+    click.echo("\n".join(lines))
+
+
 def print_json(answer: Any) -> None:
     click.echo(json.dumps(answer, indent=2))
 
@@ -45,7 +49,7 @@ def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
     if as_json:
         print_json(answer)
     else:
-        click.echo("\n".join(lines))
+        print_lines(lines)
 
 
 def print_warnings(conditions: Iterable[Condition]) -> None:

@@ -20,8 +20,8 @@ from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument, service_argument
-from hacore.admin.cli.options import cluster_file_argument, json_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, print_json, progress_bar
+from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
+from hacore.admin.cli.output import format_columns, print_answer, progress_bar
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
@@ -69,10 +69,7 @@ def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
     @wraps(preview)
     def command(as_json: bool, **arguments: Any) -> None:
         plan = preview(open_cluster().plan(), **arguments)
-        if as_json:
-            print_json(dump_plan(plan))
-        else:
-            click.echo("\n".join(format_columns(format_plan(plan))) or "nothing would change")
+        print_answer(dump_plan(plan), format_columns(format_plan(plan)) or ["nothing would change"], as_json)
         click.get_current_context().exit(0 if plan.is_possible else 1)
 
     return command
@@ -228,13 +225,11 @@ def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, .
 
 @click.command()
 @click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
-@click.option(
+@seconds_option(
     "--timeout",
     "timeout_s",
-    type=click.FloatRange(0),
     default=MOVE_TIMEOUT_S,
     show_default=True,
-    metavar="SECONDS",
     help="How long a move to a standby may take, including the health check.",
 )
 @yes_option

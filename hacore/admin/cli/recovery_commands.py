@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from hacore.admin.cli.options import needs_extra, yes_option
+from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
 
 RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
@@ -48,7 +48,7 @@ Examples:
 
 
 @click.command(help=BACKUP_HELP, short_help="Save what is needed to rebuild the cluster.")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=FILE)
 @click.pass_obj
 def backup(directory: Path, file: Path) -> None:
     with needs_extra("tls"):
@@ -77,7 +77,7 @@ Examples:
 
 
 @click.command(help=RESTORE_HELP, short_help="Rebuild the cluster from a backup, on empty machines.")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=EXISTING_FILE)
 @click.option(
     "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
 )

@@ -16,8 +16,8 @@ from msgspec import to_builtins
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
-from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option
-from hacore.admin.cli.output import format_columns, format_value, print_json
+from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option, seconds_option
+from hacore.admin.cli.output import format_columns, format_value, print_json, print_lines
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField
 
@@ -101,13 +101,7 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         help="Variable or parameter that each node reads from FILE.",
     ),
     *map(_make_option, SERVICE_SETTINGS.values()),
-    click.option(
-        "--stop-timeout",
-        "stop_timeout_s",
-        type=click.FloatRange(0),
-        metavar="SECONDS",
-        help="Time to stop before the service is killed.",
-    ),
+    seconds_option("--stop-timeout", "stop_timeout_s", help="Time to stop before the service is killed."),
     check_options("health", "health-"),
     click.option("--no-healthcheck", is_flag=True, help="Remove the health check."),
     click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
@@ -230,13 +224,11 @@ class TypeListingCommand(click.Command):
 @click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
 @click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
 @service_options
-@click.option(
+@seconds_option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(0),
     default=round(CHECK_TIMEOUT_S),
     show_default=True,
-    metavar="SECONDS",
     help="How long to wait until all nodes have checked that the service does not run there already.",
 )
 @dry_run_option
@@ -267,12 +259,8 @@ def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any
 @service_argument
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
-@click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(0),
-    metavar="SECONDS",
-    help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s.",
+@seconds_option(
+    "--wait", "wait_s", help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s."
 )
 @dry_run_option
 def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
@@ -318,7 +306,7 @@ def config(only: str, as_json: bool) -> None:
         click.echo(sid)
         shown = {name: value for name, value in fields.items() if value not in ({}, [])} | settings
         rows = [("", name, format_value(value)) for name, value in shown.items() if value != ""]
-        click.echo("\n".join(format_columns(rows)))
+        print_lines(format_columns(rows))
     if not resources:
         click.echo("no services are configured; see `hacore add --help`")
 

@@ -25,8 +25,15 @@ from hacore.admin.api.watchdog_checks import (
     run_reset_test,
 )
 from hacore.admin.cli.api_calls import open_cluster
-from hacore.admin.cli.options import json_option, needs_extra, preset_option, timing_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, print_warnings
+from hacore.admin.cli.options import (
+    FILE,
+    json_option,
+    needs_extra,
+    preset_option,
+    timing_option,
+    yes_option,
+)
+from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.core.errors import StoreError
@@ -244,7 +251,7 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
 @click.option(
     "--pair",
     "pair_file",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
 )
 @preset_option
@@ -292,7 +299,6 @@ Examples:
   hacore -C /etc/hacore init --endpoint https://10.0.0.1:2379 --endpoint https://10.0.0.2:2379 \\
          --endpoint https://10.0.0.3:2379
   hacore -C /etc/hacore init --engine pmxcfs
-  hacore init --print
 """
 
 HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
@@ -334,7 +340,6 @@ def _is_host(text: str) -> bool:
     help="With --tls: a node, with its IP addresses and DNS names; repeatable.",
 )
 @click.option("--rotate", type=click.Choice(ROTATIONS), help="With --tls: renew the certificates of all nodes.")
-@click.option("--print", "only_print", is_flag=True, help="Print the file instead of writing it.")
 @click.pass_obj
 def init(
     directory: Path,
@@ -345,7 +350,6 @@ def init(
     tls: bool,
     nodes: dict[str, list[str]],
     rotate: Rotation | None,
-    only_print: bool,
 ) -> None:
     from hacore.admin.machine.template import format_config, write_config
 
@@ -356,12 +360,8 @@ def init(
         raise click.UsageError("--node and --rotate require --tls")
     if endpoints and engine != "etcd":
         raise click.UsageError("--endpoint requires --engine etcd")
-    text = format_config(directory, node=node, endpoints=endpoints, engine=engine)
-    if only_print:
-        click.echo(text, nl=False)
-    else:
-        path = write_config(directory, text)
-        click.echo(f"wrote {path}; review it, then run `hacore -C {directory} doctor`")
+    path = write_config(directory, format_config(directory, node=node, endpoints=endpoints, engine=engine))
+    click.echo(f"wrote {path}; review it, then run `hacore -C {directory} doctor`")
 
 
 def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
@@ -482,9 +482,8 @@ STATUS_HELP = """Show all watchdogs of this machine, and which one hacore uses, 
 softdog. If there is no watchdog, this names the modules that would drive one here.
 
 \b
-Examples:
+Example:
   hacore watchdog status
-  hacore watchdog status --json | jq -r .uses
 """
 
 
@@ -511,11 +510,10 @@ def watchdog() -> None:
 
 
 @watchdog.command(help=STATUS_HELP, short_help="Show all watchdogs, and which one is used.")
-@json_option
 @click.pass_obj
-def status(directory: Path, as_json: bool) -> None:
+def status(directory: Path) -> None:
     report = read_watchdog_status(directory)
-    print_answer(report.to_json(), _format_report(report), as_json)
+    print_lines(_format_report(report))
     if report.problem:
         raise click.ClickException(report.problem)
 

@@ -14,8 +14,8 @@ from msgspec import to_builtins
 from hacore.admin.api.node_queries import PeerStatus, ask_peers, get_outage_warning
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, diagnose_outage
 from hacore.admin.api.store_access import connect_store
-from hacore.admin.cli.options import json_option, needs_extra, open_listener
-from hacore.admin.cli.output import format_columns, print_answer, print_json
+from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, open_listener
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.codes import Condition, Severity, format_age
 from hacore.core.documents.schema import RESOURCES, UNREADABLE, Refusal
@@ -81,7 +81,7 @@ def status(directory: Path, *, watch: bool, as_json: bool) -> None:
     if as_json:
         print_json({"directory": str(directory), **current.to_json()})
     else:
-        click.echo("\n".join(_format_status(current)))
+        print_lines(_format_status(current))
 
 
 def _print_outage(directory: Path, *, as_json: bool) -> None:
@@ -89,10 +89,9 @@ def _print_outage(directory: Path, *, as_json: bool) -> None:
     if not (peers or conditions):
         return
     if as_json:
-        warnings = {"warnings": [it.text for it in conditions], "warning_details": to_builtins(conditions)}
-        print_json({"directory": str(directory), "revision": None, "peers": to_builtins(peers), **warnings})
+        print_json(to_builtins({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions}))
     else:
-        click.echo("\n".join(_format_outage(directory, peers, conditions)))
+        print_lines(_format_outage(directory, peers, conditions))
 
 
 def _watch(directory: Path, reader: StatusReader) -> None:
@@ -103,7 +102,7 @@ def _watch(directory: Path, reader: StatusReader) -> None:
             except StoreError as problem:  # the next attempt may succeed
                 lines = [*_format_outage(directory, ask_peers(directory), diagnose_outage(directory)), str(problem)]
             click.clear()
-            click.echo("\n".join(lines))
+            print_lines(lines)
             time.sleep(REFRESH_INTERVAL_S)
 
 
@@ -343,14 +342,12 @@ Examples:
   hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
 """
 
-FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-
 
 @click.command(help=WEB_HELP)
 @click.option("--listen", default="127.0.0.1:9652", show_default=True, metavar="[ADDRESS:]PORT", help="Where to serve.")
-@click.option("--cert", type=FILE, help="Use TLS, with this certificate chain (PEM).")
-@click.option("--key", type=FILE, help="The private key, unless --cert contains it.")
-@click.option("--password-file", type=FILE, help="Ask for the password in FILE; any user name is accepted.")
+@click.option("--cert", type=EXISTING_FILE, help="Use TLS, with this certificate chain (PEM).")
+@click.option("--key", type=EXISTING_FILE, help="The private key, unless --cert contains it.")
+@click.option("--password-file", type=EXISTING_FILE, help="Ask for the password in FILE; any user name is accepted.")
 @click.option(
     "--proxy",
     "proxies",

@@ -125,9 +125,12 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
         fields = {"subject": ", ".join(entry.services), "node": entry.node, "why_killed": _explain_kill(entry)}
         named = {"services": about.get("services") or "its workers", "peers": _join(about.get("peers", ""))}
         return SENTENCES[entry.event].format_map(defaultdict(str, about | fields | named))
-    subject = f"{', '.join(entry.services)} on {entry.node}" if entry.services else entry.node
     meaning = lower_first(EVENTS[entry.event].meaning) if entry.event in EVENTS else "an event of another version"
-    return f"{subject}: {meaning} ({format_event(entry.event, about)})"
+    return f"{_name_subject(entry)}: {meaning} ({format_event(entry.event, about)})"
+
+
+def _name_subject(entry: Entry) -> str:
+    return f"{', '.join(entry.services)} on {entry.node}" if entry.services else entry.node
 
 
 def _join(names: str) -> str:
@@ -153,8 +156,7 @@ def _describe_decision(entry: Entry) -> str:
         return f"{entry.node} was marked for fencing, {entry.about.get('cause', 'for an unknown reason')}"
     if entry.event == "node_state" and entry.states[:1] == ["fence"]:
         return f"{entry.node} was fenced: nothing runs there any more"
-    subject = f"{', '.join(entry.services)} on {entry.node}" if entry.services else entry.node
-    return f"{subject} changed from {' to '.join(entry.states)}: {_explain_decision(entry)}"
+    return f"{_name_subject(entry)} changed from {' to '.join(entry.states)}: {_explain_decision(entry)}"
 
 
 def _explain_decision(entry: Entry) -> str:

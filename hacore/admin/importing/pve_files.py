@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import unquote
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.importing.translation import MalformedSourceError, Origin
 
@@ -29,8 +31,7 @@ def make_error(origin: Origin, problem: str) -> MalformedSourceError:
     return MalformedSourceError(f"{origin.file}:{origin.line}: {origin.element}: {problem}")
 
 
-@dataclass(frozen=True)
-class PveOption:
+class PveOption(Struct, frozen=True):
     """The value of a key. The methods raise MalformedSourceError."""
 
     origin: Origin
@@ -68,14 +69,13 @@ class PveOption:
         return {node: replace(self, text=priority or "0").to_count() for node, _, priority in parts}
 
 
-@dataclass(frozen=True)
-class PveSection:
+class PveSection(Struct, frozen=True):
     """A guest, a rule or a group. The translation removes each option that it uses, so that unknown ones remain."""
 
     origin: Origin
     kind: str
     name: str
-    options: dict[str, PveOption] = field(default_factory=dict)
+    options: dict[str, PveOption] = {}
 
     def take(self, key: str, default: str | None = None) -> PveOption:
         """Remove and return an option. Raises MalformedSourceError if it is missing, and has no default."""
@@ -86,28 +86,26 @@ class PveSection:
         return PveOption(self.origin, default)
 
 
-@dataclass(frozen=True)
-class GuestFile:
+class GuestFile(Struct, frozen=True):
     """The facts from a guest's own configuration."""
 
     node: str
     starts_at_boot: bool
 
 
-@dataclass
-class PveFiles:
+class PveFiles(Struct):
     """The content of all input files."""
 
-    sections: list[PveSection] = field(default_factory=list)
-    settings: dict[str, PveOption] = field(default_factory=dict)
+    sections: list[PveSection] = []
+    settings: dict[str, PveOption] = {}
     """From datacenter.cfg, by names such as ``max_workers`` and ``crs.ha``."""
-    nodes: dict[str, Origin] = field(default_factory=dict)
+    nodes: dict[str, Origin] = {}
     """All nodes of the cluster; empty if the input does not list them."""
-    guests: dict[str, GuestFile] = field(default_factory=dict)
+    guests: dict[str, GuestFile] = {}
     """By service id, if exactly one node has the guest."""
-    replicated_numbers: set[str] = field(default_factory=set)
+    replicated_numbers: set[str] = set()
     """The numbers of the guests with a replication job."""
-    fence_lines: list[Origin] = field(default_factory=list)
+    fence_lines: list[Origin] = []
 
 
 def read_pve_files(paths: Sequence[Path]) -> PveFiles:

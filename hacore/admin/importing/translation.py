@@ -6,10 +6,10 @@ import re
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from enum import StrEnum, auto
 
 import tomli_w
+from msgspec import Struct
 
 from hacore.admin.api.cluster_file import format_key
 from hacore.core.documents.redaction import MASK, has_inline_secret, is_secret
@@ -35,8 +35,7 @@ class Fidelity(StrEnum):
     REFUSED = auto()
 
 
-@dataclass(frozen=True)
-class Origin:
+class Origin(Struct, frozen=True):
     """An element of the input."""
 
     element: str
@@ -45,8 +44,7 @@ class Origin:
     line: int
 
 
-@dataclass(frozen=True)
-class Remark:
+class Remark(Struct, frozen=True):
     """A verdict on an element. Its texts never quote a value that may be a password."""
 
     fidelity: Fidelity
@@ -63,20 +61,19 @@ class Remark:
     """The resources or nodes on which the difference depends."""
 
 
-@dataclass
-class Translation:
+class Translation(Struct):
     """The tables of a cluster file, as in docs/howto/cluster-file.md, and the remarks on them."""
 
     source: str
     """The name of the other manager."""
-    nodes: list[str] = field(default_factory=list)
-    node_memory: dict[str, str] = field(default_factory=dict)
-    settings: dict[str, JSON] = field(default_factory=dict)
-    services: dict[str, dict[str, JSON]] = field(default_factory=dict)
-    rules: dict[str, dict[str, JSON]] = field(default_factory=dict)
-    fence_devices: dict[str, list[dict[str, JSON]]] = field(default_factory=dict)
-    remarks: list[Remark] = field(default_factory=list)
-    general_differences: list[str] = field(default_factory=list)
+    nodes: list[str] = []
+    node_memory: dict[str, str] = {}
+    settings: dict[str, JSON] = {}
+    services: dict[str, dict[str, JSON]] = {}
+    rules: dict[str, dict[str, JSON]] = {}
+    fence_devices: dict[str, list[dict[str, JSON]]] = {}
+    remarks: list[Remark] = []
+    general_differences: list[str] = []
     """Differences between the two managers that hold for every input. They do not count for ``fidelity``."""
 
     @property

@@ -17,7 +17,7 @@ TEMPLATE = """\
 # Configuration of this machine. Settings that all nodes share are in the store: see `hacore settings`.
 
 node = {node}   # this machine's name in the cluster
-state = {state}   # sockets, locks and traces of its daemons, for root only
+state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
 {notify}   # mail and webhooks, or another command for events: docs/deploy.md
 # accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/deploy.md
 
@@ -25,7 +25,7 @@ state = {state}   # sockets, locks and traces of its daemons, for root only
 engine = {engine}
 {store}
 [watchdog]                  # resets this machine if hacore fails: docs/watchdog.md
-device = {watchdog}             # "auto", or a path such as "/dev/watchdog0": see `hacore watchdog status`
+device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `hacore watchdog status`
 """
 
 WITNESS_TEMPLATE = """\
@@ -60,8 +60,6 @@ def format_config(
     node: str | None,
     endpoints: Sequence[str],
     engine: str = "etcd",
-    watchdog: str = "auto",
-    state: str = "/var/lib/hacore",
     notify: str = "",
     is_pair: bool = False,
 ) -> str:
@@ -75,10 +73,8 @@ def format_config(
     text = TEMPLATE.format(
         notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
         node=json.dumps(node),
-        state=json.dumps(state),
         engine=json.dumps(engine),
         store=store + PAIR_SETTING if is_pair else store,
-        watchdog=json.dumps(watchdog),
     )
     parse_config(text, directory / CONFIG_NAME)
     return text

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -21,14 +22,17 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from hacore.admin.api.history import report_history
+from hacore.admin.api.history import HistoryEntry, report_history
 from hacore.admin.api.node_queries import ask_peers, get_outage_warning
-from hacore.admin.api.status_reader import ClusterMonitor
+from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import HacoreError, NotFoundError, StoreError
 from hacore.node.config.machine import ConfigError, load_config
+from hacore.node.history.cluster_history import ClusterHistory
+from hacore.node.history.history_store import read_history
 
 CACHE_S = 0.9
 MAX_ENTRIES = 500
@@ -52,25 +56,34 @@ class PageData:
         node = load_config(directory).node
         for_status, for_history, for_answers = (ClusterMonitor(directory) for _ in range(3))
         self._status = Cached(lambda: {"node": node, **_read_status(for_status)}, CACHE_S)
-        self._history = Cached(lambda: report_history(for_history.history(), "", 0.0, MAX_ENTRIES), CACHE_S)
-        self._evidence = Cached(lambda: (for_answers.view(), for_answers.history()), CACHE_S)
+        self._history = Cached(partial(for_history.read, _read_entries), CACHE_S)
+        self._evidence = Cached(partial(for_answers.read, _read_evidence), CACHE_S)
 
     async def status(self) -> object:
         return await self._status.get()
 
     async def history(self) -> object:
-        return (await self._history.get()).entries[::-1]
+        return await self._history.get()
 
     async def waiting(self, sid: str) -> object:
         view, history = await self._evidence.get()
         return await asyncio.to_thread(explain_waiting, view, history, sid)
 
 
+def _read_entries(reader: StatusReader) -> list[HistoryEntry]:
+    """Return the latest entries of the history, the newest first."""
+    return report_history(read_history(reader.store), "", 0.0, MAX_ENTRIES).entries[::-1]
+
+
+def _read_evidence(reader: StatusReader) -> tuple[ClusterView, ClusterHistory]:
+    return reader.read_view(), read_history(reader.store)
+
+
 def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
     """Return the ``report``; or the ``problem``, with the answers of the ``peers``."""
     try:
         try:
-            return {"report": monitor.status().to_json()}
+            return {"report": monitor.read(StatusReader.read).to_json()}
         except StoreError as problem:
             if not has_cluster(monitor.directory):
                 return {"problem": str(problem), "has_no_cluster": True}

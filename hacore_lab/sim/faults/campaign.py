@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, as_completed
@@ -91,17 +90,13 @@ def describe_faults(failure: Failure) -> list[str]:
 
 @dataclass(frozen=True)
 class SeedResult:
-    """The result of one seed; ``kind`` is "" if nothing failed."""
+    """The result of one seed."""
 
     seed: int
-    kind: str
-    text: str
-    log: str
-    """The last log lines before the failure."""
+    failure: Failure | None
     simulated_s: float
     idle_s: float
     """Idle time that was skipped."""
-    cpu_s: float
 
 
 @dataclass
@@ -165,15 +160,14 @@ class Campaign:
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time
-        begin_s, run = time.process_time(), self._make_run(seed)
+        run = self._make_run(seed)
         with write_traces(run.sim, self.trace and self.trace / f"seed-{seed}"):
             found = find_failure(run)
-        kind, text, log = (found.kind, found.text, found.log) if found else ("", "", "")
         if found and self.load_tables:
             own = find_failure(replace(self, load_tables=None)._make_run(seed))
             outcome = f"violate {own.name} in" if own else "pass"
-            text += f"; hacore's own tables {outcome} the same run"
-        return SeedResult(seed, kind, text, log, run.sim.now, run.sim.skipped_s, time.process_time() - begin_s)
+            found = replace(found, text=f"{found.text}; hacore's own tables {outcome} the same run")
+        return SeedResult(seed, found, run.sim.now, run.sim.skipped_s)
 
 
 def _join(numbers: Sequence[float]) -> str:

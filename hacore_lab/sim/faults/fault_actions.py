@@ -32,7 +32,38 @@ class FaultActions:
         """The next CRM that is about to write is paused for this time; 0: none is."""
         self._left_running: set[str] = set()
         """Services that were removed from the configuration while running, and were not yet stopped manually."""
-        self.actions: dict[str, Callable[[], str]] = {
+        self.actions = self._make_default_actions()
+        self.default_kinds = list(self.actions)
+        """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
+        self.actions |= {
+            "copy": self._start_copy,
+            "lock": self._lock_service,
+            "upgrade": self._upgrade_package,
+            "hung": self._stop_answering,
+            "node_check": self._fail_node_check,
+            "replica_link": self._cut_replica_link,
+            "replica_disk": self._fail_replica_disk,
+            "replica_primary": self._lose_primary,
+            "cluster_shutdown": self._shut_down_cluster,
+            "dead": partial(self._disable_node, self._destroy_node),
+            "isolated": partial(self._disable_node, self._isolate_node),
+            "no_watchdog": partial(self._disable_node, self._remove_watchdog),
+            "no_lrm": partial(self._disable_node, self._break_lrm),
+            "hanging_disk": partial(self._disable_node, self._hang_disk),
+            "hanging_job": partial(self._disable_node, self._hang_jobs),
+            "unstoppable": self._block_stops_for_good,
+            "unrelated_mount": self._mount_during_start,
+            "leak": self._leak_container,
+            "stalled_move": self._stall_move,
+            "cancel_move": lambda: self._give_command(f"cancel-move {self._pick_sid()}"),
+            "missing_image": lambda: self.remove_image(self._pick_node(), self._pick_sid()),
+        }
+        self.has_lasting_faults = False
+        """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
+        self._disabled_nodes: set[str] = set()
+
+    def _make_default_actions(self) -> dict[str, Callable[[], str]]:
+        return {
             "pause": self._pause,
             "pause_node": self._pause_node,
             "pause_writer": self._pause_writer,
@@ -60,32 +91,9 @@ class FaultActions:
             "disarm": self._disarm,
             "policy": self._change_settings,
             "configure": self._configure,
-            "shared_storage": lambda: self._require_reset(sim.services.on_shared_storage, "uses shared storage"),
-            "uncontained": lambda: self._require_reset(sim.services.uncontained, "survives a kill unnoticed"),
+            "shared_storage": lambda: self._require_reset(self.sim.services.on_shared_storage, "uses shared storage"),
+            "uncontained": lambda: self._require_reset(self.sim.services.uncontained, "survives a kill unnoticed"),
         }
-        self.default_kinds = list(self.actions)
-        """The kinds that occur unless others are selected. They do not violate the protocol's assumptions."""
-        self.actions["copy"] = self._start_copy
-        self.actions["lock"] = self._lock_service
-        self.actions["upgrade"] = self._upgrade_package
-        self.actions["hung"] = self._stop_answering
-        self.actions["node_check"] = self._fail_node_check
-        self.actions["replica_link"] = self._cut_replica_link
-        self.actions["replica_disk"] = self._fail_replica_disk
-        self.actions["replica_primary"] = self._lose_primary
-        self.actions["cluster_shutdown"] = self._shut_down_cluster
-        self.actions["dead"] = partial(self._disable_node, self._destroy_node)
-        self.actions["isolated"] = partial(self._disable_node, self._isolate_node)
-        self.actions["no_watchdog"] = partial(self._disable_node, self._remove_watchdog)
-        self.actions["no_lrm"] = partial(self._disable_node, self._break_lrm)
-        self.actions["hanging_disk"] = partial(self._disable_node, self._hang_disk)
-        self.actions["hanging_job"] = partial(self._disable_node, self._hang_jobs)
-        self.actions["unstoppable"] = self._block_stops_for_good
-        self.actions |= {"unrelated_mount": self._mount_during_start, "leak": self._leak_container}
-        self._add_faults_of_moves()
-        self.has_lasting_faults = False
-        """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
-        self._disabled_nodes: set[str] = set()
 
     def end_lasting_faults(self) -> None:
         """Repair the hardware."""
@@ -175,11 +183,6 @@ class FaultActions:
     def _shut_down_cluster(self) -> str:
         self.has_lasting_faults = True
         return self._give_command(self.rng.choice(["shutdown-cluster", "resume-cluster"]))
-
-    def _add_faults_of_moves(self) -> None:
-        self.actions["stalled_move"] = self._stall_move
-        self.actions["cancel_move"] = lambda: self._give_command(f"cancel-move {self._pick_sid()}")
-        self.actions["missing_image"] = lambda: self.remove_image(self._pick_node(), self._pick_sid())
 
     def _stall_move(self) -> str:
         sid = self._pick_sid()

@@ -371,12 +371,6 @@ def test_trace_of_a_master_may_begin_with_a_decision(valid_traces: TraceFiles, t
     assert answer.exit_code == 0, answer.output
 
 
-def test_json_answer(valid_traces: TraceFiles, tmp_path: Path) -> None:
-    save(valid_traces, tmp_path)
-    answer = json.loads(run_check("--json", tmp_path).stdout)
-    assert (answer["ok"], answer["problems"], answer["nodes"]) == (True, [], 3)
-
-
 def test_traces_of_other_tables_are_refused(valid_traces: TraceFiles, tmp_path: Path) -> None:
     changed = deepcopy(valid_traces)
     for lines in changed.values():

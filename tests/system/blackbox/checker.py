@@ -213,7 +213,7 @@ def parse_status(status: Mapping[str, Any]) -> Report:
         {name: node["state"] for name, node in status["nodes"].items()},
         {sid: service["node"] for sid, service in status["services"].items()},
         {sid for sid, service in status["services"].items() if service["running"]},
-        {(warning["code"], warning["subject"]) for warning in status["warning_details"]},
+        {(warning["code"], warning["subject"]) for warning in status["warnings"]},
     )
 
 

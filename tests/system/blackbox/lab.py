@@ -266,7 +266,7 @@ class Lab:
         """Wait until `hacore status` shows one of these warnings."""
 
         def is_shown() -> bool:
-            warnings = self._read_status().get("warning_details", [])
+            warnings = self._read_status().get("warnings", [])
             return any(warning["subject"] == subject and warning["code"] in codes for warning in warnings)
 
         self.wait_until(f"{subject} has a warning of {codes}", is_shown)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import signal
@@ -52,12 +51,11 @@ def attach(stack: ExitStack, root: Path, **settings: Any) -> WatchdogMachine:
 
 
 def read_problem(cluster: FakeCluster) -> str:
-    """Return the problem, which the command reports in JSON, on stderr and with its exit code."""
-    result = cluster.run("watchdog", "status", "--json")
+    """Return the problem, which the command reports on stderr and with its exit code."""
+    result = cluster.run("watchdog", "status")
     assert result.exit_code == 1
-    problem: str = json.loads(result.stdout)["problem"]
-    assert result.stderr == f"hacore: {problem}\n"
-    return problem
+    (line,) = result.stderr.splitlines()
+    return line.removeprefix("hacore: ")
 
 
 def test_missing_watchdog_names_the_module_to_load(cluster: FakeCluster, root_without_watchdog: Path) -> None:
@@ -89,12 +87,6 @@ def test_hardware_is_used_before_softdog(cluster: FakeCluster, root_without_watc
     assert "never seen to reset this machine" in text
     assert "2 s to 600 s" in text
     assert "WARNING" not in text
-    report = cluster.run_json("watchdog", "status")
-    assert (report["uses"], report["problem"], report["warning"]) == (
-        f"{root_without_watchdog}/dev/watchdog0",
-        "",
-        None,
-    )
 
 
 @needs_fuse

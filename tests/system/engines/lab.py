@@ -68,12 +68,10 @@ for link in $(ls /sys/class/net | grep -vxE 'lo|eth0'); do ip link delete $link 
 class LabMachine(Machine):
     """A machine with the Debian in ``root``, and the command ``hacore``."""
 
-    def __init__(
-        self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str, *, build: Path = BUILD
-    ) -> None:
-        write_metadata(path, "hacore", (build / "pyproject.toml").read_text())
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str], root: Path, prepare: str) -> None:
+        write_metadata(path, "hacore", (BUILD / "pyproject.toml").read_text())
         prepare = _INSTALL_HACORE + prepare
-        super().__init__(name, path, command_prefix, root, prepare, checkout=build, metadata=path)
+        super().__init__(name, path, command_prefix, root, prepare, checkout=BUILD, metadata=path)
 
     def boot(self, target: str = "multi-user.target") -> None:
         if self._command_prefix:
@@ -84,9 +82,9 @@ class LabMachine(Machine):
 class EngineMachine(LabMachine):
     """A machine with the engines and the image."""
 
-    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = (), build: Path = BUILD) -> None:
+    def __init__(self, name: str, path: Path, command_prefix: Sequence[str] = ()) -> None:
         prepare = Path(__file__).with_name("prepare.sh").read_text()
-        super().__init__(name, path, command_prefix, ENGINE_ROOT, prepare, build=build)
+        super().__init__(name, path, command_prefix, ENGINE_ROOT, prepare)
         self.run_ok(_IMPORT_IMAGE)
 
     def write_project(self, name: str, restart: str = "no") -> None:

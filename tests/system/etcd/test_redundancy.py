@@ -29,7 +29,7 @@ def run(directory: Path, words: str) -> Result:
 
 
 def list_warnings(directory: Path) -> dict[tuple[str, str], str]:
-    details = json.loads(run(directory, "status --json").stdout or "{}").get("warning_details", ())
+    details = json.loads(run(directory, "status --json").stdout or "{}").get("warnings", ())
     return {(warning["code"], warning["subject"]): warning["text"] for warning in details}
 
 

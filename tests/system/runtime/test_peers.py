@@ -211,7 +211,8 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
             warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
-            assert any("node1 cannot renew its lock; node1, node2, node3 extend its lease" in text for text in warnings)
+            text = "node1 cannot renew its lock; node1, node2, node3 extend its lease"
+            assert any(text in warning["text"] for warning in warnings)
         cluster.settle()
         assert cluster.running_services() == running
         assert not cluster.hardware_events("watchdog_reset")

@@ -65,7 +65,7 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     wait_for_report("stopped")
     report = json.loads(cluster.run_hacore("status", "--json").stdout)
     assert [(copy["node"], copy["may_run"], copy["count"]) for copy in report["second_copies"]] == [("node3", False, 1)]
-    assert "a second copy of ocf:disk in group:shop was stopped on node3" in report["warnings"][0]
+    assert "a second copy of ocf:disk in group:shop was stopped on node3" in report["warnings"][0]["text"]
     assert not (tmp_path / "disk.node3").exists()
     assert set((tmp_path / "stops").read_text().split()) == {"disk.node3"}
     cluster.wait_for("notifications", lambda: (tmp_path / "notified").read_text().count('"second_copy"') == 3)

@@ -88,11 +88,11 @@ def test_members_are_added_and_removed(api: Cluster) -> None:
 
 
 def test_cluster_is_created_once(tmp_path: Path) -> None:
-    assert preview_timing(tmp_path / "c", {}).timing == Timing.from_settings(EtcdBackend.timing)
+    assert preview_timing(tmp_path / "c", {})[0] == Timing.from_settings(EtcdBackend.timing)
     assert create_cluster(tmp_path / "c", ["alpha"], {"round_s": 2.0}) == (["alpha"], [])
     with pytest.raises(RefusedError, match="already has a cluster"):
         create_cluster(tmp_path / "c", ["beta"], {})
-    assert preview_timing(tmp_path / "c", {"hardware_s": 10}).timing == Timing(round_s=2.0, hardware_s=10)
+    assert preview_timing(tmp_path / "c", {"hardware_s": 10})[0] == Timing(round_s=2.0, hardware_s=10)
 
 
 def test_documents_are_repaired_within_the_rules(api: Cluster) -> None:

@@ -231,10 +231,6 @@ def test_settings_without_timing_are_done_at_once(api: Cluster) -> None:
     assert api.settings().scheduler == "static"
 
 
-def test_doctor_returns_conditions(api: Cluster) -> None:
-    assert [condition.code for condition in api.doctor()] == ["config_invalid"]
-
-
 def test_warning_of_a_new_service_that_this_node_cannot_start(cluster: FakeCluster) -> None:
 
     (cluster.directory / "hacore.toml").write_text('node = "node1"')

@@ -37,7 +37,7 @@ class HealthyHost:
         self.directory = cluster.directory
         self.program_outputs: dict[str, str] = {"hacore": "UnitFileState=enabled", "power": "ON"}
         tested = "reset after 10.1 s on 2026-12-18"
-        self.watchdog = WatchdogStatus([], {}, ["i6300esb"], "auto", "/dev/watchdog0", tested, "the first", None, "")
+        self.watchdog = WatchdogStatus([], {}, ["i6300esb"], "/dev/watchdog0", tested, "the first", None, "")
         self.write(f'node = "node1"\nstate = "{path / "state"}"\n')
         (path / "state").mkdir(mode=0o700)
         (path / "clock").write_text("tsc\n")
@@ -57,7 +57,7 @@ class HealthyHost:
         cluster.write(**make_report("node2", "1"))
         running = {"state": "started", "node": "node2", "request_id": "1", "running": True}
         cluster.put(STATUS, {"nodes": dict.fromkeys(NODES, "online"), "services": {"unit:web": running}})
-        patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader._store), True))
+        patch.setattr(StatusReader, "_watch_master", lambda reader: (read_unchecked(reader.store), True))
 
     def write(self, config: str) -> None:
         (self.directory / CONFIG_NAME).write_text(config)

@@ -26,7 +26,7 @@ def full(cluster: FakeCluster) -> FakeCluster:
 
 def list_warnings(cluster: FakeCluster, code: str) -> dict[str, str]:
     with cluster.renew_manager_lock():
-        warnings = json.loads(cluster.run("status", "--json").stdout)["warning_details"]
+        warnings = json.loads(cluster.run("status", "--json").stdout)["warnings"]
     return {warning["subject"]: warning["text"] for warning in warnings if warning["code"] == code}
 
 

@@ -248,7 +248,7 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
 
 def test_doctor_shows_all_warnings_of_status(host: HealthyHost) -> None:
     use_old_etcd(host, make_etcd(expiry_s=time.time() + 3 * 86400))
-    warnings = host.cluster.run_json("status")["warning_details"]
+    warnings = host.cluster.run_json("status")["warnings"]
     assert [warning["code"] for warning in warnings] == ["certificate_expiring"]
     assert warnings[0]["problem"] in host.run_doctor().stdout
 

@@ -172,12 +172,10 @@ def test_agents_are_listed_with_the_reason_for_a_refusal(
     monkeypatch.setattr("hacore.node.fence_agents.AGENT_PATH", str(agents))
     monkeypatch.setenv("PATH", os.defpath)
     write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
-    listed = {entry["agent"]: entry for entry in cluster.run_json("fencing", "agents")}
-    assert listed["fence_bmc"] == {"agent": "fence_bmc", "usable": True, "reason": ""}
-    assert (listed["fence_port"]["usable"], "leaves the node running" in listed["fence_port"]["reason"]) == (
-        False,
-        True,
-    )
+    listed = dict(line.split(maxsplit=1) for line in cluster.run_ok("fencing", "agents").splitlines())
+    assert listed["fence_bmc"] == "yes"
+    assert listed["fence_port"].startswith("no ")
+    assert "leaves the node running" in listed["fence_port"]
 
 
 # --------------------------------------------------------------------------------------------------- real agents

@@ -7,8 +7,6 @@ from click.testing import CliRunner, Result
 
 from hacore.admin.cli import main
 from hacore.admin.machine.credentials import create_credentials, extract_root_password
-from hacore.admin.machine.template import format_config, write_config
-from hacore.core.errors import HacoreError
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.etcd_member import read_root_password
@@ -42,19 +40,12 @@ def test_written_file_is_valid(tmp_path: Path) -> None:
     ],
 )
 def test_each_engine_with_and_without_commented_settings(tmp_path: Path, words: tuple[str, ...], kind: type) -> None:
-    printed = run_hacore(tmp_path, "init", "alpha", *words, "--print").stdout
-    assert not (tmp_path / CONFIG_NAME).exists()
-    without_tls = [line for line in printed.splitlines() if not line.startswith(("# ca", "# cert", "# key"))]
-    for text in (printed, "\n".join(without_tls).replace("\n# ", "\n")):
+    run_hacore(tmp_path, "init", "alpha", *words)
+    written = (tmp_path / CONFIG_NAME).read_text()
+    without_tls = [line for line in written.splitlines() if not line.startswith(("# ca", "# cert", "# key"))]
+    for text in (written, "\n".join(without_tls).replace("\n# ", "\n")):
         (tmp_path / CONFIG_NAME).write_text(text)
         assert isinstance(load_config(tmp_path).store, kind)
-
-
-def test_programs_can_choose_a_valid_watchdog(tmp_path: Path) -> None:
-    write_config(tmp_path, format_config(tmp_path, node="alpha", endpoints=(), watchdog="/dev/watchdog0"))
-    assert load_config(tmp_path).watchdog.device == "/dev/watchdog0"
-    with pytest.raises(HacoreError, match="watchdog"):
-        format_config(tmp_path, node="alpha", endpoints=(), watchdog="watchdog0")
 
 
 def test_existing_file_is_not_changed(tmp_path: Path) -> None:

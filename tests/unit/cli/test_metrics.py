@@ -12,7 +12,7 @@ import pytest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.admin.api.status_reader import ClusterMonitor
+from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.web import metrics_server
 from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
 from hacore.core.documents.schema import STATUS
@@ -153,7 +153,7 @@ def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pyte
 
     monkeypatch.setattr(SqliteBackend, "open", count_and_open)
     with closing(ClusterMonitor(cluster.directory)) as monitor:
-        assert monitor.status() == monitor.status()
+        assert monitor.read(StatusReader.read) == monitor.read(StatusReader.read)
     assert len(opened) == 1
 
 

@@ -9,11 +9,12 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, run_relay
+from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, read_etcd_space, run_relay
 from hacore.admin.machine.relay import RelayedStore
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.history.history_store import read_history
 from hacore.node.stores import StoreError
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -32,9 +33,9 @@ def test_monitor_without_a_store_sees_the_cluster(
     cluster.run_ok("add", "proc:web", "--command", "true")
     monkeypatch.setenv(RELAY_VARIABLE, str(relay))
     with closing(ClusterMonitor(tmp_path / "empty")) as monitor:
-        assert list(monitor.status(with_power=False).services) == ["proc:web"]
-        assert monitor.history().find("proc:web", "added")
-        assert (monitor.etcd_space(), monitor.etcd_health()) == (None, None)
+        assert list(monitor.read(lambda reader: reader.read(with_power=False)).services) == ["proc:web"]
+        assert monitor.read(lambda reader: read_history(reader.store)).find("proc:web", "added")
+        assert monitor.read(lambda reader: (read_etcd_space(reader.store), reader.read_health())) == (None, None)
 
 
 def test_relay_leaves_out_the_key_of_the_peers(cluster: FakeCluster, relay: Path) -> None:

@@ -25,7 +25,7 @@ def report(cluster: FakeCluster, node: str, **changes: JSON) -> None:
 
 
 def list_warnings(cluster: FakeCluster) -> dict[str, str]:
-    return {it["code"]: it["text"] for it in cluster.run_json("status")["warning_details"] if it["subject"] == SID}
+    return {it["code"]: it["text"] for it in cluster.run_json("status")["warnings"] if it["subject"] == SID}
 
 
 @pytest.fixture

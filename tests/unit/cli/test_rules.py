@@ -125,7 +125,8 @@ def test_removing_an_unknown_rule_is_refused(cluster: FakeCluster) -> None:
 def test_status_reports_infeasible_rules(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR, "away": APART})
     reason = "proc:web and proc:db would be together and apart: pair, away"
-    assert cluster.run_json("status")["infeasible_rules"] == {"away": [reason], "pair": [reason]}
+    warnings = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "rule_infeasible"]
+    assert {it["subject"] for it in warnings if reason in it["text"]} == {"away", "pair"}
 
 
 @pytest.mark.parametrize("command", ["rules remove elsewhere", "remove proc:c --leave-running", "remove proc:c --stop"])

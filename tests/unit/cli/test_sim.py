@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,9 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.cli import sim_commands
 from hacore_lab.sim import scenario_runner
+from hacore_lab.sim.faults.campaign import Campaign
 from hacore_lab.sim.faults.fault_injection import FaultInjector
+from model_check.background import background_pool
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
 
@@ -23,24 +26,18 @@ def run(*args: object) -> Result:
     return CliRunner().invoke(main, ["sim", *map(str, args)])
 
 
-def test_events_are_printed_and_written_as_json_lines(tmp_path: Path) -> None:
-    out = tmp_path / "out.jsonl"
-    result = run("run", write_scenario(tmp_path, ("power node1 off",)), "--events", out)
+def test_events_are_printed(tmp_path: Path) -> None:
+    result = run("run", write_scenario(tmp_path, ("power node1 off",)))
     assert result.exit_code == 0
     assert " operator     command              text=power node1 off\n" in result.stdout
     assert result.stdout.splitlines()[-1].startswith("ok: ")
-    events = [json.loads(line) for line in out.read_text().splitlines()]
-    assert len(events) == len(result.stdout.splitlines()) - 1
-    assert {"t", "actor", "event"} <= events[0].keys()
 
 
 def test_documented_example_runs(tmp_path: Path) -> None:
     text = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
     path = tmp_path / "failover.json"
     path.write_text(text.partition("```json\n")[2].partition("```")[0])
-    result = json.loads(run("run", path, "--json").stdout)
-    assert result["ok"]
-    assert result["scenario"] == "failover"
+    assert run("run", path).exit_code == 0
 
 
 @pytest.mark.slow
@@ -59,9 +56,9 @@ def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
     assert "sid=vm:1 how=migrate target=n2" in result.stdout
 
 
-def test_run_prints_its_result_as_json(tmp_path: Path) -> None:
-    result = json.loads(run("run", write_scenario(tmp_path), "--seed", "3", "--json").stdout)
-    assert (result["ok"], result["seed"], result["violation"]) == (True, 3, "")
+def test_seed_determines_the_run(tmp_path: Path) -> None:
+    first, again, other = (run("run", write_scenario(tmp_path), "--seed", seed).stdout for seed in (3, 3, 4))
+    assert first == again != other
 
 
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,10 +127,17 @@ def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
     assert (refused.exit_code, "(known: all, apart, apply, avoid, " in refused.stderr) == (2, True)
 
 
+def measure_hours(*args: object) -> tuple[float, float]:
+    """Return the simulated and the idle hours of a campaign without a failure."""
+    result = run("faults", *args)
+    assert result.exit_code == 0, result.stdout
+    [(hours, idle_hours)] = re.findall(r"([\d.]+) cluster-hours simulated, ([\d.]+) of them idle", result.stdout)
+    return float(hours), float(idle_hours)
+
+
 def test_idle_time_is_reported_separately() -> None:
-    result = json.loads(run("faults", "--seed", "1", "--minutes", "30", "--json").stdout)
-    assert result["failed"] == []
-    assert 0.4 < result["idle_hours"] < result["simulated_hours"] < 0.6
+    hours, idle_hours = measure_hours("--seed", "1", "--minutes", "30")
+    assert 0.4 < idle_hours < hours < 0.6
 
 
 @pytest.mark.slow
@@ -147,11 +151,12 @@ def test_eight_nights_with_faults() -> None:
 
 @pytest.mark.thorough
 def test_two_processes_give_the_same_result_as_one() -> None:
-    args = ("--minutes", "0.05", "--nodes", "1", "--services", "1", "--json")
-    both = json.loads(run("faults", "--seeds", "2", *args).stdout)
-    single = [json.loads(run("faults", "--seed", seed, *args).stdout)["simulated_hours"] for seed in (0, 1)]
-    assert both["failed"] == []
-    assert both["simulated_hours"] == pytest.approx(sum(single))
+    campaign = Campaign(nodes=1, services=1, minutes=0.05)
+    with background_pool(2) as pool:
+        both = sorted(campaign.run(range(2), pool), key=lambda result: result.seed)
+        single = [result for seed in (0, 1) for result in campaign.run(range(seed, seed + 1), pool)]
+    assert [result.failure for result in both] == [None, None]
+    assert both == single
 
 
 @pytest.mark.thorough
@@ -189,7 +194,6 @@ def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) ->
     assert int(lines[at].split()[6]) > 1
     assert lines[at + 1].endswith(" s  the cause")
     assert lines[at + 2].startswith("SingleOwner: injected")
-    assert json.loads(run(*args, "--json").stdout)["minimal_faults"] == lines[at : at + 3]
 
 
 CHANGED_TABLE_SOURCE = """

@@ -99,7 +99,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
     assert lines[1] == f"store   answered, revision {report['revision']}"
     assert lines[2] == "master  none needed without services"
     assert lines[3] == "node  node1  not seen yet  lrm not seen yet  lock free, token 0  heartbeat 0"
-    assert [warning["code"] for warning in report["warning_details"]] == ["local_cluster_stopped"]
+    assert [warning["code"] for warning in report["warnings"]] == ["local_cluster_stopped"]
 
 
 def test_empty_store(cluster: FakeCluster) -> None:
@@ -252,7 +252,7 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
 
 def test_warnings(active_cluster: FakeCluster) -> None:
     report = active_cluster.run_json("status")
-    assert [(warning["code"], warning["subject"]) for warning in report["warning_details"]] == [
+    assert [(warning["code"], warning["subject"]) for warning in report["warnings"]] == [
         ("node_maintenance", "node1"),
         ("node_fencing", "node3"),
         ("blocks_maintenance", "proc:a"),
@@ -265,10 +265,9 @@ def test_warnings(active_cluster: FakeCluster) -> None:
         ("stop_failed", "proc:h"),
         ("service_unprocessed", "proc:new"),
     ]
-    texts = {warning["subject"]: warning["text"] for warning in report["warning_details"]}
+    texts = {warning["subject"]: warning["text"] for warning in report["warnings"]}
     assert "`hacore set proc:c --state disabled`" in texts["proc:c"]
     assert "`hacore set proc:h --state stopped`" in texts["proc:h"]
-    assert report["warnings"] == list(texts.values())
     assert active_cluster.run_ok("status").splitlines()[-11:] == [f"warning  {text}" for text in texts.values()]
 
 

@@ -1,5 +1,7 @@
 """hacore timing."""
 
+import re
+
 import pytest
 
 from hacore.admin.cli.output import field_docs
@@ -10,42 +12,36 @@ from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 
 def test_reports_the_timing_of_the_cluster(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"timing": {"hardware_s": 10, "round_s": 2}})
-    report = cluster.run_json("timing")
-    timing = Timing(hardware_s=10, round_s=2)
-    assert report["source"] == "cluster"
-    assert report["settings"] == {name: getattr(timing, name) for name in TIMING_NAMES}
-    assert report["reset_s"] == timing.reset_s
-    assert report["failover_s"] == timing.failover_s
-    assert report["failover_with_master_s"] == timing.failover_with_master_s
-    assert [(moment["at_s"], moment["what"]) for moment in report["timeline"]] == [
-        (round(at_s, 6), what) for at_s, what in timing.timeline()
-    ]
-    assert report["inequality"]["holds"]
-    assert report["inequality"]["left_s"] >= report["inequality"]["right_s"]
-    assert cluster.run_ok("timing").startswith(f"Settings of the cluster in {cluster.directory}\n")
+    timing, text = Timing(hardware_s=10, round_s=2), cluster.run_ok("timing")
+    assert text.startswith(f"Settings of the cluster in {cluster.directory}\n")
+    rows = [line.split()[:2] for line in text.splitlines()]
+    assert all([name, f"{getattr(timing, name):g}"] in rows for name in (*TIMING_NAMES, "reset_s"))
+    assert f"At most {timing.failover_s:.2f} s until its services start elsewhere; " in text
+    assert f"{timing.failover_with_master_s:.2f} s if the master was on that node" in text
+    [(left_s, right_s)] = re.findall(r"that is ([\d.]+) >= ([\d.]+):", text)
+    assert float(left_s) >= float(right_s)
 
 
 def test_uses_the_defaults_without_a_cluster(cluster: FakeCluster) -> None:
     (cluster.directory / "store.db").unlink()
     assert cluster.run("timing").stdout.startswith("Settings of the defaults for etcd: there is no cluster in ")
-    assert '"source": "defaults"' in cluster.run("timing", "--json").stdout
 
 
 def test_preset_without_a_cluster_has_the_times_of_the_documentation(cluster: FakeCluster) -> None:
     (cluster.directory / "store.db").unlink()
-    assert cluster.run_json("timing", "--preset", "fast")["failover_s"] == pytest.approx(9.94, abs=0.01)
+    assert "At most 9.94 s until" in cluster.run_ok("timing", "--preset", "fast")
     (cluster.directory / "hacore.toml").write_text('[store]\nengine = "sqlite"\n')
-    assert cluster.run_json("timing")["failover_s"] == Timing().failover_s
+    assert f"At most {Timing().failover_s:.2f} s until" in cluster.run_ok("timing")
     assert cluster.run_ok("timing").startswith("Settings of the defaults for its store")
 
 
 def test_set_previews_without_changing_the_cluster(cluster: FakeCluster) -> None:
     before = cluster.snapshot()
-    report = cluster.run_json("timing", "--set", "hardware_s=10", "--set", "lock_ttl_s=60")
-    assert report["overrides"] == {"hardware_s": 10, "lock_ttl_s": 60}
-    assert report["failover_s"] == Timing(hardware_s=10, lock_ttl_s=60).failover_s
-    assert "lock_ttl_s" not in report["derived"]
-    assert "watchdog_s" in report["derived"]
+    text = cluster.run_ok("timing", "--set", "hardware_s=10", "--set", "lock_ttl_s=60")
+    assert f"At most {Timing(hardware_s=10, lock_ttl_s=60).failover_s:.2f} s until" in text
+    derived = re.findall(r"^ +(\w+) +[\d.]+ +derived", text, re.MULTILINE)
+    assert "lock_ttl_s" not in derived
+    assert "watchdog_s" in derived
     text = cluster.run_ok("timing", "--set", "hardware_s=10")
     assert ", with hardware_s=10\n" in text
     assert "`hacore settings set timing.hardware_s=10`" in text
@@ -76,7 +72,6 @@ def test_text_shows_each_setting_and_the_timeline(cluster: FakeCluster) -> None:
 )
 def test_invalid_setting_is_refused(cluster: FakeCluster, setting: str, reason: str) -> None:
     assert reason in cluster.run_refused("timing", "--set", setting)
-    assert reason in cluster.run_refused("timing", "--json", "--set", setting)
 
 
 def test_invalid_settings_document_is_refused(cluster: FakeCluster) -> None:
@@ -95,17 +90,9 @@ def test_usage_errors(cluster: FakeCluster) -> None:
 
 
 def test_synthesised_minimum(cluster: FakeCluster) -> None:
-    report = cluster.run_json("timing", "--synthesise")
-    timing = Timing()
-    assert report["source"] == "cluster"
-    assert report["given"] == {name: getattr(timing, name) for name in report["given"]}
-    assert report["used"] == {name: getattr(timing, name) for name in report["minimum"]}
-    assert report["minimum"]["watchdog_s"] == timing.watchdog_s
-    assert timing.lock_ttl_s - 0.01 <= report["minimum"]["lock_ttl_s"] < timing.lock_ttl_s
-    assert report["minimum_exact"]["lock_ttl_s"] == "182091/19990"
-    moments = [moment["at_s"] for moment in report["early_takeover"]["timeline"]]
-    assert moments == sorted(moments)
-    assert report["early_takeover"]["lock_ttl_s"] < report["minimum"]["lock_ttl_s"]
+    lines, timing = [line.split() for line in cluster.run_ok("timing", "--synthesise").splitlines()], Timing()
+    assert ["watchdog_s", f"{timing.watchdog_s:g}", f"{timing.watchdog_s:g}"] in lines
+    assert ["lock_ttl_s", f"{182091 / 19990:.6g}", f"{timing.lock_ttl_s:g}"] in lines
 
 
 def test_synthesised_minimum_as_text(cluster: FakeCluster) -> None:
@@ -125,7 +112,6 @@ def test_synthesis_refuses_invalid_settings(cluster: FakeCluster) -> None:
 def test_power_fencing_shortens_the_failover(cluster: FakeCluster) -> None:
     timing = Timing(hardware_s=10)
     words = ("timing", "--set", "hardware_s=10", "--power", "4")
-    assert cluster.run_json(*words)["failover_with_power_fencing_s"] == timing.failover_with_power_fencing_s(4.0)
     failover_s = timing.failover_with_power_fencing_s(4.0)
     bound = f"At most {failover_s:.2f} s if fence devices report within 4 s that the node is off.\n"
     assert cluster.run_ok(*words).endswith(bound)

@@ -27,7 +27,7 @@ function reportSections(report) {
   const running = wanted.filter(([, it]) => it.running);
   const were = isCurrent() ? "" : "were ";
   const notes = [
-    ...report.warnings.slice(report.outdated.length).map((it) => note(it, "warning")),
+    ...report.warnings.slice(report.outdated.length).map((it) => note(it.text, "warning")),
     ...report.commands.map((it) => note(`Queued: \`${it.text}\``)),
     ...report.refusals.map((it) => note(`Refused: \`${it.text}\`: ${it.reason}`)),
   ];
