@@ -43,7 +43,7 @@ be true, services must run if they could, and no running service may be stopped 
 Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats and
 renewals change, is skipped; the last line reports how much.
 
---tables FILE runs modified tables, and reports for each failure whether hacore's own tables fail, too.
+--tables FILE runs modified tables. To see whether the change is the cause of a failure, repeat the seed without it.
 
 A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of faults
 that reproduces the failure.

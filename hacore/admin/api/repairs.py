@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -157,19 +156,11 @@ def _get_document(snapshot: Snapshot, key: str) -> JSON:
     return snapshot[key].value
 
 
-@dataclass(frozen=True)
-class StoreRepair:
-    """A directory that was repaired, the revision that was kept, and where the damaged files are saved."""
-
-    path: str
-    revision: int
-    copy: str
-
-
-def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair]:
+def repair_store(directory: Path, off: Collection[str] = ()) -> list[str]:
     """Repair the store and its history, as far as they are damaged. ``off``: nodes that are switched off.
 
-    Raises RefusedError if another node cannot be reached, because only that node may have the newest state.
+    Returns a line about each repair. Raises RefusedError if another node cannot be reached, because only that node may
+    have the newest state.
     """
     config = load_config(directory)
     if not isinstance(config.store, PmxcfsBackend):
@@ -183,5 +174,5 @@ def repair_store(directory: Path, off: Collection[str] = ()) -> list[StoreRepair
     for part in (path, path / HISTORY_DIRECTORY):
         copy = state_path(directory, config.node) / f"damaged-{part.name}-{time_of_day_s():.0f}.zip"
         if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
-            repairs.append(StoreRepair(str(part), revision, str(copy)))
+            repairs.append(f"{part}: kept revision {revision}; the damaged files are in {copy}")
     return repairs

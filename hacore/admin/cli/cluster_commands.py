@@ -89,11 +89,16 @@ def set_settings(changes: tuple[str, ...], wait_s: float | None, dry_run: bool) 
         click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
 
 
+def _split_assignment(text: str, example: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not (name and equals):
+        raise click.BadParameter(f"'{name}' is not NAME=VALUE, such as {example}")
+    return name, value
+
+
 def _parse_setting(text: str) -> tuple[str, Any]:
     """Parse one NAME=VALUE. A value of None restores the default."""
-    name, equals, value = text.partition("=")
-    if not equals:
-        raise click.UsageError(f"'{text}' is not NAME=VALUE, such as shutdown_policy=freeze")
+    name, value = _split_assignment(text, "shutdown_policy=freeze")
     if SETTING_TYPES.get(name) is not str:
         with suppress(json.JSONDecodeError, RecursionError):
             return name, json.loads(value)
@@ -216,11 +221,7 @@ def fencing(ctx: click.Context, as_json: bool) -> None:
 
 
 def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    pairs = [text.partition("=") for text in values]
-    for name, equals, _value in pairs:
-        if not (name and equals):
-            raise click.BadParameter(f"'{name}' is not NAME=VALUE, such as ip=10.0.0.11")
-    return {name: value for name, _, value in pairs}
+    return dict(_split_assignment(text, "ip=10.0.0.11") for text in values)
 
 
 @fencing.command(short_help="List the installed fence agents, and whether they can be used.")

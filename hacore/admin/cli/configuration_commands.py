@@ -450,8 +450,5 @@ def repair_store(directory: Path, off: tuple[str, ...]) -> None:
     """
     from hacore.admin.api import repairs
 
-    repaired = repairs.repair_store(directory, off)
-    lines = [
-        f"{repair.path}: kept revision {repair.revision}; the damaged files are in {repair.copy}" for repair in repaired
-    ]
+    lines = repairs.repair_store(directory, off)
     print_lines([*lines, "in 10 s, run `hacore status`"] if lines else ["the store is not damaged"])

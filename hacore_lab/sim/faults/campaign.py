@@ -6,7 +6,7 @@ import gc
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, as_completed
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -107,7 +107,7 @@ class Campaign:
     services: int
     minutes: float
     load_tables: Callable[[], Mapping[str, Table]] | None = None
-    """Returns modified tables. A seed that fails with them is repeated with hacore's own."""
+    """Returns modified tables."""
     trace: Path | None = None
     """Each seed writes its traces to a directory below this one."""
     kinds: Sequence[str] = ()
@@ -163,10 +163,6 @@ class Campaign:
         run = self._make_run(seed)
         with write_traces(run.sim, self.trace and self.trace / f"seed-{seed}"):
             found = find_failure(run)
-        if found and self.load_tables:
-            own = find_failure(replace(self, load_tables=None)._make_run(seed))
-            outcome = f"violate {own.name} in" if own else "pass"
-            found = replace(found, text=f"{found.text}; hacore's own tables {outcome} the same run")
         return SeedResult(seed, found, run.sim.now, run.sim.skipped_s)
 
 

@@ -118,7 +118,7 @@ class FaultActions:
         self.has_lasting_faults = True
         text = f"the unrelated {mount} appears during the next start on {name}"
         resource = self.operator.resources.get(sid := self._pick_sid())
-        if resource is None or self.rng.random() < COIN_FLIP:
+        if resource is None or self._flip_coin():
             return text
         resource.dismissed = [*resource.dismissed, mount]
         self.operator.configure(sid, resource)
@@ -131,7 +131,7 @@ class FaultActions:
         if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.sim.services.leaking:
             return ""
         self.sim.services.leaking[sid], self.has_lasting_faults = container, True
-        if self.rng.random() < COIN_FLIP:
+        if self._flip_coin():
             return f"each start of {sid} leaves {container}"
         resource = self.operator.resources[sid]
         resource.holds = [container]
@@ -218,7 +218,7 @@ class FaultActions:
         if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
             return ""
         node, part = self.sim.nodes[names[0]], list_parts(sid)[-1]
-        boot, restarts = node.boot_number, self.rng.random() < COIN_FLIP
+        boot, restarts = node.boot_number, self._flip_coin()
 
         def finish() -> None:
             if node.powered and node.boot_number == boot:
@@ -247,6 +247,9 @@ class FaultActions:
 
     def _draw_pause_s(self) -> float:
         return self.rng.choice([self.rng.uniform(0, 1), self.rng.uniform(0, 6), self.rng.uniform(0, 20)])
+
+    def _flip_coin(self) -> bool:
+        return self.rng.random() < COIN_FLIP
 
     def _pick_node(self) -> str:
         return self.rng.choice(list(self.sim.nodes))
@@ -424,7 +427,7 @@ class FaultActions:
         node, sid = self.sim.nodes[self._pick_node()], self._pick_sid()
         if sid.startswith("vm:") or sid in node.running:
             return ""
-        at_boot = self.rng.random() < COIN_FLIP
+        at_boot = self._flip_coin()
         (node.autostart if at_boot else node.copies).add(sid)
         how = "at its next boot" if at_boot else "by hand"
         return f"a copy of {sid} is started on {node.name} {how}"
@@ -504,7 +507,7 @@ class FaultActions:
         return self._give_command(self.rng.choice(["disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha"]))
 
     def _change_settings(self) -> str:
-        policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self.rng.random() < COIN_FLIP
+        policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self._flip_coin()
         settings = self.sim.store[SETTINGS].value or {}
         self.sim.write(SETTINGS, {**settings, "shutdown_policy": policy, "rebalance_on_start": rebalance})
         rebalancing = ", with rebalancing on start" if rebalance else ""
@@ -513,7 +516,7 @@ class FaultActions:
     def _configure(self) -> str:
         """Add a service, which may already be running, or move or remove a stopped one."""
         sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
-        rare = self.rng.random() < COIN_FLIP
+        rare = self._flip_coin()
         if node not in self.operator.members:
             return ""
         if sid not in self.operator.resources:

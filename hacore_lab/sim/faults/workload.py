@@ -48,7 +48,7 @@ from hacore.core.manager.node_lifecycle import refusal_reason
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
 from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.cluster_state import GIB, GROUP_PARTS
-from hacore_lab.sim.faults.fault_actions import COIN_FLIP, EXTRA_SIDS, QUICK_CHECK, FaultActions
+from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS, QUICK_CHECK, FaultActions
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 
@@ -150,9 +150,6 @@ class Workload(FaultActions):
             return False
         self._write(key, value)
         return True
-
-    def _flip_coin(self) -> bool:
-        return self.rng.random() < COIN_FLIP
 
     def _apply_file(self) -> str:
         """Make several changes at one moment, so that each daemon reads all of them or none."""

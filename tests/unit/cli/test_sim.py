@@ -212,7 +212,7 @@ def test_faults_find_a_changed_row(tmp_path: Path) -> None:
     result = run(*args, "--seed", 2)
     assert result.exit_code == 12
     assert "seed 2: safety: FenceBeforeRecover: " in result.stdout
-    assert "hacore's own tables pass the same run" in result.stdout
+    assert run(*args[:-2], "--seed", 2).exit_code == 0
     path.write_text("lrm = 1")
     assert "contains no tables" in run(*args).stderr
 
