@@ -360,6 +360,11 @@ def test_outcome_shows_the_update_and_the_release_that_the_first_probe_has_found
     assert (outcome.is_updated, outcome.is_resumed) == (True, True)
 
 
+def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
+    outcome, _ = watch_group(Observation("running", side_effects=("mount:/srv",)))
+    assert outcome.side_effects == ("mount:/srv",)
+
+
 def test_failed_repair_completes_a_crash_loop() -> None:
     waiting = Observation("broken", is_repairable=True, next_member="proc:db")
     outcome, _ = watch_group(waiting, waiting, crash_looping=True)
