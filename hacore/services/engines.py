@@ -43,7 +43,7 @@ class ListedContainer(NamedTuple):
     @property
     def names(self) -> list[str]:
         """The ways to declare it. The usual one is first: all containers of a Compose project have its name."""
-        return [f"container:{name}" for name in (self.project, self.name, self.id[:12]) if name]
+        return [f"container:{name}" for name in (self.project, self.name, self.id[:12], self.id) if name]
 
 
 @share_calls

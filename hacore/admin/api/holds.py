@@ -6,24 +6,33 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import ip_address
+from os.path import realpath
 
 from hacore.core.documents.schema import NOTHING, Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 
 _NEEDS = {
-    "docker|podman|(?:docker|podman)-compose": ("container:NAME", "the type container"),
-    "virsh": ("guest:NAME", "the type libvirt"),
-    "qm|pct": ("guest:ID", "the type vm or ct"),
-    r"mount(?:\.\w+)?": ("mount:/DIRECTORY", "`hacore add --disk`, or the type ocf with heartbeat:Filesystem"),
+    "(?:docker|podman)(?:-compose)?": ("container", "use the type container, or declare --holds container:NAME"),
+    "nerdctl|ctr": (NOTHING, "a stop cannot find its containers, so use the type container with Docker or Podman"),
+    "virsh|virt-install": ("guest", "use the type libvirt, or declare --holds guest:NAME"),
+    "qm|pct": ("guest", "use the type vm or ct, or declare --holds guest:ID"),
+    "lxc|lxc-start|incus": ("guest", "declare --holds guest:NAME"),
+    r"systemd-mount|mount(?:\.[\w.-]+)?(?!\s+\|)": (  # `mount | grep` only lists
+        "mount",
+        "use `hacore add --disk` or the type ocf with heartbeat:Filesystem, or declare --holds mount:/DIRECTORY",
+    ),
 }
-"""By program: the declaration that a call of it needs, and what manages the same without a command line."""
+"""By program: the kind of declaration that a call of it needs, and the advice if that is missing."""
+_BEFORE_PROGRAM = r"""^|[\s;&|(`'"]|bin/|(?:^|[;&|(\n]|exec\s)\s*[^\s=]*/"""
+"""Any word may be a program, because wrappers such as sudo take one as an argument. But a path such as /var/lib/docker
+counts only where a command begins, or in a directory of programs."""
 _EXEC_SETTINGS = (
     *("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost"),
     *("ExecReload", "ExecStop", "ExecStopPost"),
 )
-_QUADLET_LINE = re.compile(r"\S*podman (run .*--cgroups[= ]split.*|rm [^;&|]*)")
-"""The commands that Quadlet generates. Their container stays in the control group of its unit."""
+_QUADLET_LINE = re.compile(r"\S*podman ; argv\S+ (run .*--cgroups[= ]split|rm ).*")
+"""Quadlet's commands, as systemd shows them. Their container stays in the control group of its unit."""
 
 
 def check_holds(sid: str, resource: Resource) -> None:
@@ -34,7 +43,7 @@ def check_holds(sid: str, resource: Resource) -> None:
     from hacore.services.registry import list_parts
 
     for name in resource.holds:
-        _check_address(sid, name)
+        _check_name(sid, name)
     kinds = {name.partition(":")[0] for name in resource.holds}
     with suppress(ServiceError):  # the service may be invalid or not installed here, which other checks report
         for part in list_parts(sid, resource.config):
@@ -42,29 +51,36 @@ def check_holds(sid: str, resource: Resource) -> None:
                 _check_line(sid, line, kinds)
 
 
-def _check_address(sid: str, name: str) -> None:
-    """Raise InvalidInputError for an address that the kernel writes otherwise, because a stop would never find it."""
-    if name.startswith("address:"):
+def _check_name(sid: str, name: str) -> None:
+    """Raise InvalidInputError for an address or a mount that the kernel writes otherwise: no stop would find it."""
+    kind, _, given = name.partition(":")
+    wanted = realpath(given) if kind == "mount" else given
+    if kind == "address":
         try:
-            wanted = f"address:{ip_address(name.removeprefix('address:'))}"
+            wanted = str(ip_address(given))
         except ValueError as problem:
             raise InvalidInputError(f"{sid}: {problem}") from None
-        if name != wanted:
-            raise InvalidInputError(f"{sid}: write {name} as {wanted}")
+    if given != wanted:
+        raise InvalidInputError(f"{sid}: write {name} as {kind}:{wanted}")
 
 
 def _list_command_lines(part: Part) -> Iterator[str]:
-    """Yield the command of a ``proc``, or the commands that this machine has for a unit. Raises ServiceError."""
+    """Yield the command of a ``proc``, or those that this machine has for a unit and its parts. Raises ServiceError."""
     from hacore.services import systemctl
     from hacore.services.registry import list_exclusive_uses
+    from hacore.services.unit.unit_reader import split_names
 
     if part.sid.startswith("proc:"):
         command = part.config.get("command", "")
         yield " ".join(command) if isinstance(command, list) else command
     elif part.sid.startswith("unit:"):
         with suppress(ServiceError):  # without systemd, the other members must still be checked
-            for unit in systemctl.show(part.sid, list_exclusive_uses(*part)[1:], _EXEC_SETTINGS):
-                yield from re.findall(r"argv\[\]=(.*) ; ignore_errors=", "\n".join(unit.values()))
+            names = list_exclusive_uses(*part)[1:]
+            for unit in systemctl.show(part.sid, names, ["ConsistsOf"]):
+                names += split_names(unit, "ConsistsOf")
+            for unit in systemctl.show(part.sid, names, _EXEC_SETTINGS):
+                # The path comes first, because the prefix @ gives the program another name in its arguments.
+                yield from re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit.values()))
 
 
 def _check_line(sid: str, line: str, kinds: set[str]) -> None:
@@ -74,10 +90,10 @@ def _check_line(sid: str, line: str, kinds: set[str]) -> None:
         )
     if NOTHING in kinds or _QUADLET_LINE.fullmatch(line):
         return
-    for programs, (form, alternative) in _NEEDS.items():
-        call = re.search(rf"(?:^|[\s;&|(`'\"]|bin/)({programs})['\"]?\s", line)
-        if call and form.partition(":")[0] not in kinds:
+    for programs, (kind, advice) in _NEEDS.items():
+        call = re.search(rf"(?:{_BEFORE_PROGRAM})({programs})['\"]?\s", line)
+        if call and kind not in kinds:
             raise RefusedError(
-                f"{sid} calls {call[1]}, whose work may outlast its stop, so it could run twice; use {alternative}, or "
-                f"declare what it holds with --holds {form}, or with --holds {NOTHING}"
+                f"{sid} calls {call[1]}, whose work may outlast its stop, so it could run twice; {advice}; if it "
+                f"leaves nothing, declare --holds {NOTHING}"
             )

@@ -179,7 +179,8 @@ _ISOLATION_POLICIES = {
 NOTHING = "nothing"
 """In ``holds``: the service calls an engine or ``mount``, but nothing is left of that after its stop."""
 _HOLD_PATTERN = re.compile(
-    rf"{NOTHING}|(container|guest):[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+"
+    r"(?!.*,\w+:)"  # a list with commas would be one name, which no stop finds
+    rf"({NOTHING}|container:[\w.-]+|guest:[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+)"
 )
 
 

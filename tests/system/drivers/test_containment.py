@@ -189,16 +189,27 @@ def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machin
     machine.run("test", "-e", "/run/ended")
 
 
+def find_refusal(machine: SystemdMachine, sid: str, *holds: str) -> str:
+    """Return why the service needs another declaration; "" if it does not."""
+    return machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", CHECK_HOLDS, sid, *holds, check=False).stderr
+
+
 @pytest.mark.parametrize("sid", ["unit:it", "unit:it.timer"])
 def test_exec_line_that_calls_an_engine_needs_a_declaration(machine: SystemdMachine, sid: str) -> None:
-    def check(*holds: str) -> str:
-        return machine.run(
-            "env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", CHECK_HOLDS, sid, *holds, check=False
-        ).stderr
-
     machine.write_unit("it.service", f"{SLEEP}\nExecStop=/usr/bin/docker compose down")
-    assert "calls docker" in check()
-    assert not check("container:it")
+    assert "calls docker" in find_refusal(machine, sid)
+    assert not find_refusal(machine, sid, "container:it")
+
+
+def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quadlet(machine: SystemdMachine) -> None:
+    machine.write_unit("all.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=part@1.service")
+    machine.write_unit("part@.service", "ExecStart=docker start -a web%i", "[Unit]\nPartOf=all.service")
+    machine.write_unit("renamed.service", "ExecStart=-@/usr/bin/docker web start -a web")
+    run = '/usr/bin/podman run --cgroups=split --health-cmd "true || false" image'
+    machine.write_unit("quadlet.service", f"ExecStart={run}\nExecStopPost=-/usr/bin/podman rm -f -i web")
+    refusals = [find_refusal(machine, f"unit:{name}") for name in ("all", "renamed")]
+    assert ["calls docker" in refusal for refusal in refusals] == [True, True]
+    assert not find_refusal(machine, "unit:quadlet")
 
 
 @needs("ip", f"{AGENTS}/heartbeat/IPaddr2")

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import STATUS, lrm_key, resources_of
+from hacore.services.engines import ListedContainer
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
 
 WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
@@ -19,6 +20,14 @@ WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
         ("sh -c 'virsh start db'", "the type libvirt", "guest:db"),
         ("qm start 100", "the type vm or ct", "guest:100"),
         ("mount /dev/sdb /srv && exec ./server", "heartbeat:Filesystem", "mount:/srv"),
+        ("podman rm web\npodman run -d image", "the type container", "container:web"),
+        ("cd /srv && exec ./docker-compose up", "the type container", "container:srv"),
+        ("/usr/libexec/docker/cli-plugins/docker-compose up", "the type container", "container:srv"),
+        ("virt-install --import --name db", "the type libvirt", "guest:db"),
+        ("lxc-start -n db", "--holds guest:NAME", "guest:db"),
+        ("sudo incus start db", "--holds guest:NAME", "guest:db"),
+        ("systemd-mount /dev/sdb /srv", "heartbeat:Filesystem", "mount:/srv"),
+        ("mount.ntfs-3g /dev/sdb /srv", "heartbeat:Filesystem", "mount:/srv"),
     ],
 )
 def test_command_that_hands_over_its_work_needs_a_declaration(
@@ -38,6 +47,8 @@ def test_command_that_hands_over_its_work_needs_a_declaration(
         "exec ./server --mount /srv",
         "du /var/lib/docker -s",
         "umount /srv",
+        "mount | grep -q /srv && exec ./server",
+        "cd /srv/docker && DATA=/var/lib/docker ./server",
         "exec /usr/bin/dockerd -D",
         "supervisor run --restart always",
     ],
@@ -53,7 +64,29 @@ def test_restart_option_is_refused_despite_a_declaration(cluster: FakeCluster, c
     assert "remove --restart" in cluster.run_refused("add", WEB, "--command", command, "--holds", "container:web")
 
 
-@pytest.mark.parametrize("hold", ["web", "mount:srv", "mount:/srv/", "address:192.0.2.7/24", "address:2001:db8:0::1"])
+def test_declaration_is_not_enough_for_an_engine_whose_containers_a_stop_cannot_find(cluster: FakeCluster) -> None:
+    add = ("add", WEB, "--wait", "0", "--command", "nerdctl run --name web image", "--holds")
+    assert "Docker or Podman" in cluster.run_refused(*add, "container:web")
+    cluster.run_ok(*add, "nothing")
+
+
+def test_mount_must_be_declared_without_symbolic_links(cluster: FakeCluster, tmp_path: Path) -> None:
+    (link := tmp_path / "link").symlink_to("/srv")
+    assert cluster.run_refused("add", WEB, "--command", "true", "--holds", f"mount:{link}").endswith("as mount:/srv")
+
+
+def test_container_can_be_declared_by_its_whole_id() -> None:
+    container = ListedContainer("docker", "1f" * 32, "web", "no", is_running=True, project="")
+    assert f"container:{container.id}" in container.names
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [
+        *("web", "container:nginx:latest", "container:web,db", "guest:web,guest:db", "mount:/srv,mount:/opt"),
+        *("mount:srv", "mount:/srv/", "mount:/opt/../srv", "address:192.0.2.7/24", "address:2001:db8:0::1"),
+    ],
+)
 def test_declaration_that_a_stop_would_never_find_is_refused(cluster: FakeCluster, hold: str) -> None:
     refused = cluster.run("add", WEB, "--command", "true", "--holds", hold)
     assert refused.exit_code
