@@ -16,7 +16,7 @@ from hacore.admin.api.arguments import (
     require_member,
 )
 from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
-from hacore.admin.api.holds import check_holds
+from hacore.admin.api.holds import check_holds, refuse_second_holder
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import describe_service
@@ -233,6 +233,8 @@ class ChangeChecks:
         with self._locate("services", sid, "config"):
             check_definitions(sid, services[sid], old)
             check_holds(sid, services[sid])
+            if services[sid].holds and sid in (managed := list_managed(services)):
+                refuse_second_holder(sid, managed)
         if is_new and self._node in {"", services[sid].node}:
             yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
         if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):

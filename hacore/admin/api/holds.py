@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from os.path import realpath
@@ -49,6 +49,15 @@ def check_holds(sid: str, resource: Resource) -> None:
         for part in list_parts(sid, resource.config):
             for line in _list_command_lines(part):
                 _check_line(sid, line, kinds)
+
+
+def refuse_second_holder(sid: str, managed: Mapping[str, Resource]) -> None:
+    """Raise RefusedError if another of the managed services declares what this one holds."""
+    for other, resource in managed.items():
+        if other != sid and (shared := ({*resource.holds} & {*managed[sid].holds}) - {NOTHING}):
+            raise RefusedError(
+                f"{other} holds {min(shared)}, so with {sid} it could be on two nodes; make both one group"
+            )
 
 
 def _check_name(sid: str, name: str) -> None:

@@ -93,6 +93,16 @@ def test_declaration_that_a_stop_would_never_find_is_refused(cluster: FakeCluste
     assert "write" in refused.output
 
 
+@pytest.mark.parametrize("hold", ["container:shop", MOUNT])
+def test_two_services_cannot_hold_the_same_thing(cluster: FakeCluster, hold: str) -> None:
+    add = ("add", "--wait", "0", "--command", "./run", "--holds")
+    cluster.run_ok(*add, hold, WEB, "--node", "node1")
+    assert f"{WEB} holds {hold}" in cluster.run_refused(*add, hold, DB, "--node", "node2")
+    cluster.run_ok(*add, "nothing", DB, "--node", "node2")
+    cluster.run_ok(*add, "nothing", "proc:third", "--node", "node2")
+    assert f"{WEB} holds {hold}" in cluster.run_refused("set", DB, "--holds", hold)
+
+
 def test_change_and_cluster_file_are_checked(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
     assert "--holds guest:NAME" in cluster.run_refused("set", WEB, "--command", "virsh start db")
