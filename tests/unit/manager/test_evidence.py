@@ -30,7 +30,7 @@ from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Document, Health, ServiceDescription, Snapshot
-from hacore.core.protocol.table import CompiledTable
+from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, apply_decision, only_event
 
@@ -368,6 +368,29 @@ def test_only_a_rebooting_node_is_awaited(condition: str, mode: str, is_overdue:
     cluster.lrms["n1"].mode = mode
     assert FACTS[service_table.NODE_OVERDUE](begin_step(cluster)) == is_overdue
     assert nodes.FACTS[node_table.LRM_LEAVING](nodes.NodeStep(begin_round(cluster), "n1", ()))
+
+
+@pytest.mark.parametrize("fact", [service_table.NODE_LOST, service_table.NODE_OVERDUE], ids=str)
+@pytest.mark.parametrize(("owner", "is_off"), [("n1", False), ("", False), ("", True)])
+def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
+    fact: Fact, owner: str, is_off: bool
+) -> None:
+    cluster = ClusterState(locks={"n1": Lock(owner, 5)})
+    cluster.lose_nodes("n1", condition="overdue")
+    cluster.observations = replace(cluster.observations, powered_off=frozenset({"n1"} if is_off else ()))
+    cluster.lrms["n1"] = LrmStatus("active", results={"7": "success"}, side_effects={WEB: ["mount:/srv"]})
+    step = begin_step(cluster)
+    step.round_state.begin_steps()
+    assert FACTS[fact](step) == bool(owner or is_off)
+
+
+@pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
+def test_stopped_service_with_a_side_effect_does_not_follow_its_configured_node(side_effects: list[str]) -> None:
+    cluster = ClusterState(lrms={"n1": LrmStatus(side_effects={WEB: side_effects})})
+    cluster.add_service(WEB, ServiceRecord("stopped", "n1", "7"), Resource("n2"))
+    state = begin_round(cluster)
+    state.begin_steps()
+    assert FACTS[service_table.CONFIGURED_ELSEWHERE](ServiceStep(state, WEB)) == (not side_effects)
 
 
 def test_facts_follow_the_status_and_the_settings() -> None:

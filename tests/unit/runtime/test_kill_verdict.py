@@ -5,7 +5,7 @@ import threading
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
@@ -162,6 +162,24 @@ def test_each_part_of_a_group_can_veto(node: FakeNode) -> None:
     assert node.find_reasons(GROUP) == "group:g is not contained: server: a mount"
 
 
+def test_declared_side_effect_is_a_veto_unless_the_driver_has_found_one(node: FakeNode) -> None:
+    job = replace(JOB, holds=("container:web",))
+    assert "is not contained: it holds container:web" in node.find_reasons(job)
+    node.findings["new"] = Containment(False, "a mount")
+    assert Service(cast("Any", node), job.sid, NEW, job.holds).check_containment().reason == "a mount"
+
+
+def test_type_that_cannot_be_killed_is_a_veto_and_is_stopped_at_once(node: Any) -> None:
+    driver = SimpleNamespace(stop=Mock(return_value=[Report("stopped")]))
+    node.get_driver = lambda _: driver
+    assert node.find_reasons(JOB) == "proc:a is not contained: hacore cannot kill services of its type"
+    assert node.kill_all(JOB)
+    driver.stop.assert_called_once_with(JOB.sid, NEW, 0)
+    node.unfinished[JOB.sid] = Start(JOB.sid, NEW)
+    assert not node.kill_all(JOB)
+    assert "interrupted start" in node.problems[0]
+
+
 def test_examination_that_hangs_is_a_veto(node: FakeNode) -> None:
     may_end = threading.Event()
     node.findings["new"] = may_end.wait
@@ -276,6 +294,11 @@ def test_interrupted_request_may_continue_elsewhere(node: FakeNode, request_: St
     assert node.kill_all() == (word == "start")
 
 
+def test_interrupted_start_of_a_service_that_is_not_contained_may_continue_elsewhere(node: FakeNode) -> None:
+    node.unfinished[JOB.sid], node.findings["new"] = Start(JOB.sid, NEW), Containment(False, "an engine")
+    assert not node.kill_all(JOB)
+
+
 @pytest.mark.parametrize(
     ("ended", "remains", "killed"),
     [
@@ -343,6 +366,27 @@ def test_stop_is_verified_like_a_kill(node: Any) -> None:
     node.stop = lambda *_: RUNS
     with pytest.raises(ServiceError, match="its processes run"):
         Service(node, JOB.sid, NEW).stop(None)
+
+
+@pytest.mark.parametrize(("requested_s", "timeout_s"), [(None, FakeNode.stop_timeout_s), (7, 7)])
+def test_stop_has_the_requested_timeout_or_that_of_its_type(
+    node: Any, requested_s: float | None, timeout_s: float
+) -> None:
+    node.stop = Mock(return_value=[Report("stopped")])
+    Service(node, JOB.sid, NEW).stop(requested_s)
+    node.stop.assert_called_once_with(JOB.sid, NEW, timeout_s)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_service_that_has_ended_manages_no_side_effect(node: Any, is_killed: bool) -> None:
+    node.stop = lambda *_: [Report("stopped")]
+    service, part = Service(node, JOB.sid, NEW), Part(JOB.sid, NEW)
+    service.footprints.record_start(part, ("mount:/srv",), is_watched=False)
+    if is_killed:
+        service.kill()
+    else:
+        service.stop(None)
+    assert node.side_effects.read(part).managed == ()
 
 
 def test_kill_is_complete_only_for_all_services(node: Any) -> None:
