@@ -370,6 +370,14 @@ def test_only_a_rebooting_node_is_awaited(condition: str, mode: str, is_overdue:
     assert nodes.FACTS[node_table.LRM_LEAVING](nodes.NodeStep(begin_round(cluster), "n1", ()))
 
 
+def has_fact(cluster: ClusterState, fact: Fact) -> bool:
+    """Whether the fact holds for WEB in a round that has read the side effects."""
+    state = begin_round(cluster)
+    state.tables = {"service": CompiledTable(service_table.SERVICE, FACTS)}
+    state.begin_steps()
+    return FACTS[fact](ServiceStep(state, WEB))
+
+
 @pytest.mark.parametrize("fact", [service_table.NODE_LOST, service_table.NODE_OVERDUE], ids=str)
 @pytest.mark.parametrize(("owner", "is_off"), [("n1", False), ("", False), ("", True)])
 def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
@@ -379,18 +387,15 @@ def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
     cluster.lose_nodes("n1", condition="overdue")
     cluster.observations = replace(cluster.observations, powered_off=frozenset({"n1"} if is_off else ()))
     cluster.lrms["n1"] = LrmStatus("active", results={"7": "success"}, side_effects={WEB: ["mount:/srv"]})
-    step = begin_step(cluster)
-    step.round_state.begin_steps()
-    assert FACTS[fact](step) == bool(owner or is_off)
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "7"))
+    assert has_fact(cluster, fact) == bool(owner or is_off)
 
 
 @pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
 def test_stopped_service_with_a_side_effect_does_not_follow_its_configured_node(side_effects: list[str]) -> None:
     cluster = ClusterState(lrms={"n1": LrmStatus(side_effects={WEB: side_effects})})
     cluster.add_service(WEB, ServiceRecord("stopped", "n1", "7"), Resource("n2"))
-    state = begin_round(cluster)
-    state.begin_steps()
-    assert FACTS[service_table.CONFIGURED_ELSEWHERE](ServiceStep(state, WEB)) == (not side_effects)
+    assert has_fact(cluster, service_table.CONFIGURED_ELSEWHERE) == (not side_effects)
 
 
 def test_facts_follow_the_status_and_the_settings() -> None:
