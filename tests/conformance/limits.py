@@ -7,7 +7,7 @@ from tests.conformance.comparison import Difference, Disagreement
 
 
 def _is_unanswered(found: Disagreement) -> bool:
-    return any(answer == NO_ANSWER for _, answer in found.monitor.step.exchanges)
+    return NO_ANSWER in found.monitor.watchdog_answers
 
 
 def _has_arriving_service(found: Disagreement) -> bool:
@@ -60,7 +60,8 @@ DIFFERENCES = (
     ),
     Difference(
         r"lrm\.\S+ \((refused|too late)\)(: (reset_at|armed|orphaned) is| needs armed,) .*",
-        "The multiplexer may carry out a call that has timed out. In the model, each call is answered.",
+        "The multiplexer may carry out a call that has timed out, even during the next call. In the model, each "
+        "call is answered.",
         _is_unanswered,
     ),
     Difference(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import replace
 from typing import Any
 
@@ -67,12 +68,16 @@ class LrmMonitor(Monitor):
         """The unpublished outcomes by request id, as of the last step."""
         self._stopped: set[str] = set()
         """The services that were stopped for the shutdown, as of the last step."""
+        self.watchdog_answers: deque[Any] = deque(maxlen=2)
+        """To its last two calls, because a call that has timed out may take effect during the next one."""
         self.apply_event("world.lrm_dies")
 
     def on_answer(self, request: Request[Any], answer: Any) -> None:
         super().on_answer(request, answer)
         if isinstance(request, Spawn):
             self.jobs[request.job.sid] = request.job
+        elif isinstance(request, WATCHDOG_CALLS):
+            self.watchdog_answers.append(answer)
         elif isinstance(request, KillServices):
             self.jobs.clear()
         elif isinstance(request, CollectOutcomes):
