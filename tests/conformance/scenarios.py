@@ -141,6 +141,16 @@ def lose_node_in_maintenance(cluster: ComparedCluster) -> None:
     cluster.sim.run(30)
 
 
+def give_up_drain(cluster: ComparedCluster) -> None:
+    """A node shuts down, and its service cannot move away."""
+    cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
+    cluster.sim.services.pinned.add(SID)
+    cluster.sim.run(3)
+    cluster.sim.shut_down("n1", "shutdown")
+    cluster.await_event("service_stopped")
+    cluster.sim.run(3)
+
+
 def fail_to_disable(cluster: ComparedCluster) -> None:
     cluster.sim.services.stuck.add(SID)
     cluster.operator.request(SID, "disabled")
@@ -269,6 +279,7 @@ SCENARIOS = (
     stop_without_multiplexer,
     refuse_moves,
     lose_node_in_maintenance,
+    give_up_drain,
     fail_to_disable,
     add_service_that_runs_elsewhere,
     recover_locked_service,
