@@ -69,6 +69,7 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     a = cluster.a
     a.write_project("app")
     cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
+    cluster.wait_for("the start", lambda: cluster.find_node("container:shop"))
     find = "pgrep -f '^/bin/sh /bin/work app'"
     before = a.run_ok(find)
     a.run_ok("cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop")
