@@ -26,14 +26,20 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def page(browser: Browser) -> Iterator[Page]:
+def expected_errors() -> list[str]:
+    """Parts of the messages that the browser may log."""
+    return ["net::ERR_"]
+
+
+@pytest.fixture
+def page(browser: Browser, expected_errors: list[str]) -> Iterator[Page]:
     page, errors, urls = browser.new_page(), list[str](), list[str]()
     page.on("pageerror", lambda error: errors.append(error.message))
     page.on("console", lambda message: errors.append(message.text))
     page.on("request", lambda request: urls.append(request.url))
     yield page
     page.close()
-    assert [error for error in errors if "net::ERR_" not in error] == []
+    assert [error for error in errors if not any(part in error for part in expected_errors)] == []
     assert all(url.startswith("http://127.0.0.1:") for url in urls)
 
 
@@ -80,7 +86,10 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
 
 @pytest.mark.slow
 @needs_etcd
-def test_last_states_remain_but_look_stale_while_the_store_is_down(page: Page, tmp_path: Path) -> None:
+def test_last_states_remain_but_look_stale_while_the_store_is_down(
+    page: Page, tmp_path: Path, expected_errors: list[str]
+) -> None:
+    expected_errors.append("status of 503")  # the events are read from the history, which is in the store
     with one_member(tmp_path) as member:
         (tmp_path / "hacore.toml").write_text(f'[store]\nengine = "etcd"\nendpoints = ["{member.url}"]\n')
         create(tmp_path, ["alpha"], {}, store_timeout_s=30.0)
