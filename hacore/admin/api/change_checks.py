@@ -87,10 +87,20 @@ def _check_documents(revision: Revision, locate: Locator) -> None:
     """Make the checks that need no machine."""
     for sid, resource in revision.new.services.items():
         _validate_service(sid, revision.old.services.get(sid), resource)
+    _check_holders(revision, locate)
     _check_nodes(revision)
     _check_rule_ids(revision, locate)
     check_consistency(revision, locate)
     check_rules_are_followed(revision, locate)
+
+
+def _check_holders(revision: Revision, locate: Locator) -> None:
+    """Raise RefusedError if a new declaration is already that of another service."""
+    before, managed = list_managed(revision.old.services), list_managed(revision.new.services)
+    for sid, resource in managed.items():
+        if resource.holds and (sid not in before or before[sid].holds != resource.holds):
+            with locate("services", sid, "holds"):
+                refuse_second_holder(sid, managed)
 
 
 def _check_nodes(revision: Revision) -> None:
@@ -233,8 +243,6 @@ class ChangeChecks:
         with self._locate("services", sid, "config"):
             check_definitions(sid, services[sid], old)
             check_holds(sid, services[sid])
-            if services[sid].holds and sid in (managed := list_managed(services)):
-                refuse_second_holder(sid, managed)
         if is_new and self._node in {"", services[sid].node}:
             yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
         if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):

@@ -103,6 +103,16 @@ def test_two_services_cannot_hold_the_same_thing(cluster: FakeCluster, hold: str
     assert f"{WEB} holds {hold}" in cluster.run_refused("set", DB, "--holds", hold)
 
 
+def test_holder_that_is_added_meanwhile_is_found(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def add_rival(*_: object) -> None:
+        cluster.put(RESOURCES, {DB: resource("node2", holds=[MOUNT])})
+
+    monkeypatch.setattr("hacore.admin.api.change_checks.check_holds", add_rival)
+    result = cluster.run("add", WEB, "--node", "node1", "--wait", "0", "--command", "./run", "--holds", MOUNT)
+    assert f"{DB} holds {MOUNT}" in result.output
+    assert WEB not in resources_of(cluster.snapshot())
+
+
 def test_change_and_cluster_file_are_checked(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
     assert "--holds guest:NAME" in cluster.run_refused("set", WEB, "--command", "virsh start db")
