@@ -23,6 +23,7 @@ from msgspec import Struct, field
 from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
+from hacore_lab.sim.part_faults import PartFaults
 
 
 class MemoryStore:
@@ -84,6 +85,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Services whose data cannot be moved."""
     owners: dict[str, str] = {}
     """By service of type ``guest``: the node with which it is registered."""
+    faults: PartFaults = field(default_factory=PartFaults)
     failing: set[str] = set()
     """Services whose starts currently fail."""
     stuck: set[str] = set()

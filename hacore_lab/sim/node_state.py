@@ -183,6 +183,8 @@ class Node(Struct, eq=False):
     """False: no new LRM gets to its first round, as after a broken update."""
     hanging: set[str] = set()
     """STATE_DISK, and the services whose workers hang. A reset ends only the latter."""
+    failing_requests: set[tuple[str, type]] = set()
+    """Kinds of daemons, each with a type of request for which its host raises an exception. No reset ends that."""
     boot_number: int = 0
     clock_rate: float = 1.0
     clock_offset_s: float = 0.0
@@ -226,7 +228,8 @@ class Node(Struct, eq=False):
     @property
     def can_work(self) -> bool:
         """Whether the node has no lasting fault that keeps it from running services while it is on."""
-        return self.has_watchdog and self.can_start_lrm and STATE_DISK not in self.hanging
+        has_lrm = self.can_start_lrm and all(kind != "lrm" for kind, _ in self.failing_requests)
+        return self.has_watchdog and has_lrm and STATE_DISK not in self.hanging
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

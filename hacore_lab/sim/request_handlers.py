@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache, partial
+from math import inf
 from typing import Any
 
 from hacore.core.daemons.worker import undetermined_outcome
@@ -14,7 +16,7 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons, list_declarations
 from hacore.core.operations.driver import ServiceError
-from hacore.core.operations.jobs import JobOperations
+from hacore.core.operations.jobs import PROBE_TRIES, JobOperations
 from hacore.core.operations.searches import CopySearch, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.core.protocol.locks import Lock
@@ -53,6 +55,7 @@ from hacore.core.protocol.requests import (
     PendingSignals,
     PowerOff,
     Probe,
+    Problem,
     Purpose,
     Read,
     Receive,
@@ -78,6 +81,7 @@ from hacore.core.protocol.requests import (
     WallClock,
 )
 from hacore.node.trace.format import ROUTINE_ROWS
+from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
 from hacore_lab.sim.node_state import (
     ANSWER_LATER,
@@ -89,6 +93,7 @@ from hacore_lab.sim.node_state import (
     Node,
     SimProcess,
 )
+from hacore_lab.sim.part_faults import Operation
 from hacore_lab.sim.simulated_host import (
     CopyDriver,
     Replicas,
@@ -113,13 +118,7 @@ RETRANSMIT_S = 30.0
 """The interval in which a kernel sends its pending writes again."""
 SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
-
-
-def _must_hang(node: Node, request: Request[Any] | None) -> bool:
-    """Whether a worker gets no answer for now. Probes need no disk, but starts and stops are recorded there."""
-    if isinstance(request, Probe):
-        return request.sid in node.hanging
-    return isinstance(request, Start | Stop) and STATE_DISK in node.hanging
+_OPERATIONS: Mapping[type, Operation] = {Probe: "monitor", Start: "start", RestartMembers: "start", Stop: "stop"}
 
 
 class RequestHandler:
@@ -187,18 +186,28 @@ class RequestHandler:
         """Answer further types of requests."""
         self._handlers.update(handlers)
 
-    def handle(self, process: SimProcess, request: Request[Any]) -> object:
+    def handle(self, process: SimProcess, request: Request[Any], waited_s: float = 0.0) -> object:
         """Return the answer, or ANSWER_LATER."""
-        if process.node.hanging and _must_hang(process.node, request):
-            retry = partial(self.answer, process, request)
+        if process.kind == "worker" and waited_s < self._find_delay_s(process.node, request):
+            retry = partial(self.answer, process, request, waited_s + self.sim.timing.round_s)
             self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))
             return ANSWER_LATER
         return self._handlers[type(request)](process, request)
 
-    def answer(self, process: SimProcess, request: Request[Any]) -> None:
+    def answer(self, process: SimProcess, request: Request[Any], waited_s: float = 0.0) -> None:
         """Handle a request that had to wait, and let the process continue once there is an answer."""
-        if (answer := self.handle(process, request)) is not ANSWER_LATER:
+        if (answer := self.handle(process, request, waited_s)) is not ANSWER_LATER:
             self.sim.answer(process, answer)
+
+    def _find_delay_s(self, node: Node, request: Any) -> float:
+        """Return for how long a worker gets no answer. Probes need no disk, but starts and stops are recorded there."""
+        if (operation := _OPERATIONS.get(type(request))) is None:
+            return 0.0
+        if (request.sid if operation == "monitor" else STATE_DISK) in node.hanging:
+            return inf
+        faults, parts = self.sim.services.faults, list_parts(request.sid)
+        delay_s = max(faults.find_delay_s(node.name, request.sid, part, operation) for part in parts)
+        return delay_s * PROBE_TRIES if operation == "monitor" else delay_s
 
     def _log_row(self, process: SimProcess, request: RowFired) -> None:
         if request.row not in ROUTINE_ROWS:
@@ -215,8 +224,8 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended, process.outcomes = tuple(process.outcomes), []
-        if (node := process.node).hanging:
-            noticed = {worker.machine.job.sid for worker in node.workers if _must_hang(node, worker.request)}
+        if (node := process.node).hanging or self.sim.services.faults.operations:
+            noticed = {it.machine.job.sid for it in node.workers if self._find_delay_s(node, it.request) == inf}
             noticed |= node.hanging & {STATE_DISK}
             ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
         return ended
@@ -615,17 +624,21 @@ class RequestHandler:
     def _probe(self, process: SimProcess, request: Probe) -> object:
         """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
         operations = self._get_operations(process)
-        if request.sid not in self.sim.services.unresponsive:
-            return operations.probe(request)
+
+        def probe() -> object:
+            try:
+                return operations.probe(request)
+            except ServiceError as error:
+                problem = Problem(str(error), self.sim.now)
+                self.sim.finish(process, replace(undetermined_outcome(process.machine.job), problem=problem))
+                return ANSWER_LATER
 
         def finish() -> None:
-            try:
-                answer = operations.probe(request)
-            except ServiceError:
-                self.sim.finish(process, undetermined_outcome(process.machine.job))
-            else:
+            if (answer := probe()) is not ANSWER_LATER:
                 self.sim.answer(process, answer)
 
+        if request.sid not in self.sim.services.unresponsive:
+            return probe()
         self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
         return ANSWER_LATER
 

@@ -70,6 +70,7 @@ from hacore.core.protocol.table import Table
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
+from hacore_lab.sim.part_faults import Operation
 from hacore_lab.sim.simulator_control import SimulatorControl
 
 
@@ -329,7 +330,22 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
             return _NO_ANSWER
         if self._services.is_hidden(self.node, service):
             return (Report("stopped"),)
+        if symptom := self._services.faults.find_symptom(self.node, service, sid, "monitor"):
+            processes = Processes("1" if sid in self._services.running_parts(self.node, service) else "")
+            return Report("error" if symptom == "fails" else "silent", "its monitor has no result"), processes
         return self._observe_processes(service, sid)
+
+    def _raise_fault(self, service: str, part: str, operation: Operation) -> None:
+        if self._services.faults.find_symptom(self.node, service, part, operation):
+            raise ServiceError(f"{part}: its {operation} has failed")
+
+    def _schedule_crash(self, service: str, part: str) -> None:
+        """Let a part that is in a crash loop crash, unless it has been started again by then."""
+        calls, key = self._services.driver_calls, ("start", self.node, service, part)
+        starts = calls[key]
+        if (uptime_s := self._services.faults.find_uptime_s(self.node, service, part)) is not None:
+            crash = partial(self._services.crash, self.node, service, part)
+            self._sim.schedule(uptime_s, lambda: crash() if calls[key] == starts else None)
 
     def _observe_processes(self, service: str, part: str) -> Observations:
         is_running = part in self._services.running_parts(self.node, service)
@@ -346,7 +362,9 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)
         self._services.driver_calls["start", self.node, service, sid] += 1
+        self._raise_fault(service, sid, "start")
         self._services.start(self.node, service, sid)
+        self._schedule_crash(service, sid)
         effects = self._machine.side_effects
         effects.present |= dict.fromkeys(effects.upcoming, "")
         effects.upcoming.clear()
@@ -358,6 +376,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if self._services.is_hidden(self.node, service):
             return _NO_ANSWER
         self._services.driver_calls["stop", self.node, service, sid] += 1
+        self._raise_fault(service, sid, "stop")
         self._services.stop(self.node, service, sid)
         return self._observe_processes(service, sid)
 

@@ -425,6 +425,7 @@ class Simulator(SimulatorControl):
         """Send an answer to a process, and handle its requests until one has to wait for its answer."""
         assert process.generator is not None
         send, handle, root = process.generator.send, self.handler.handle, process.root
+        failing_requests = process.node.failing_requests
         while True:
             if process.request is not None:
                 for observer in self.observers:
@@ -441,9 +442,23 @@ class Simulator(SimulatorControl):
             if root.paused:
                 process.next_step = partial(self.handler.answer, process, request)
                 return
+            if failing_requests and (process.kind, type(request)) in failing_requests:
+                self._interrupt_round(process)
+                return
             answer = handle(process, request)
             if answer is ANSWER_LATER:
                 return
+
+    def _interrupt_round(self, daemon: SimProcess) -> None:
+        """Raise an exception in a daemon's host. As on a real node, only an LRM with an open watchdog continues."""
+        try:
+            raise RuntimeError("injected fault")
+        except RuntimeError as problem:
+            if daemon.connection is None:
+                self.kill(daemon)
+                return
+            daemon.generator, daemon.request = daemon.machine.abandon_round(problem), None
+        self._send(daemon, None)
 
     def finish(self, process: SimProcess, result: Any) -> None:
         if process.kind == "worker":

@@ -18,6 +18,7 @@ from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
 from hacore.core.documents.schema import STATUS
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
+from hacore_lab.sim.request_handlers import PROBE_GIVE_UP_S
 from hacore_lab.sim.simulator import Simulator
 
 POLL_INTERVAL_S = 1.0
@@ -112,6 +113,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_waiting else 0.0,
+        PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in sim.services.faults.operations.values() else 0.0,
         *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_time.is_running),
         *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
         *(LRM_START_S + 2 * timing.lock_ttl_s for node in sim.nodes.values() if not node.can_start_lrm),
