@@ -25,8 +25,7 @@ def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
         if sid not in configured and sid in resource.part_ids():
             name = sid.partition(":")[2]
             raise NotFoundError(
-                f"{sid} is a member of {group}; name the group instead. For the member alone, run "
-                f"`hacore stop {group} --member {name}` (or start, restart), or "
+                f"{sid} is a member of {group}; name the group instead. To change the member, run "
                 f"`hacore set {group} --set {name}.KEY=VALUE`"
             )
 

@@ -22,7 +22,7 @@ from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import describe_service
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.fence_devices import identify_target
-from hacore.core.documents.checks import validate_checks, validate_member_lists
+from hacore.core.documents.checks import validate_checks, validate_optional_members
 from hacore.core.documents.node_reports import describe_doubtful_start
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.rules import (
@@ -34,7 +34,6 @@ from hacore.core.documents.rules import (
     list_named_services,
 )
 from hacore.core.documents.schema import (
-    MEMBER_LISTS,
     PAIR_KEY,
     FenceDevice,
     Resource,
@@ -79,8 +78,8 @@ def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
             raise InvalidInputError(str(problem)) from None
     if has_changed("health", "member_health"):
         validate_checks(sid, new)
-    if has_changed("config", *MEMBER_LISTS):
-        validate_member_lists(sid, new)
+    if has_changed("config", "optional_members"):
+        validate_optional_members(sid, new)
 
 
 def _check_documents(revision: Revision, locate: Locator) -> None:

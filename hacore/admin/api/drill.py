@@ -19,7 +19,7 @@ from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.api.write_path import restore_configuration, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
-from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_usable
+from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.schema import members_of, resources_of, settings_of
 from hacore.core.errors import (
@@ -118,7 +118,7 @@ def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
     if record is None or sid not in view.resources or (record.state, record.node) != ("started", node):
         return False
     is_running = is_reported_running(view.snapshot, view.manager, sid, lrm)
-    return is_running and is_usable(view.resources[sid], lrm.health.get(record.request_id, {}))
+    return is_running and is_ready(lrm.health.get(record.request_id, {}))
 
 
 def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
@@ -171,7 +171,7 @@ class _Tour:
         self._sids, self._home, self._timeout_s = sids, home, timeout_s
         self._down_since_s: float | None = None
         self._idle_parts = set[str]()
-        """The optional and stopped members that did not work before the drill either."""
+        """The optional members that did not work before the drill either."""
         self._dependents: list[str] = []
         """The other services that each move restarts, if they worked before the drill."""
 

@@ -11,7 +11,6 @@ from typing import NamedTuple, TypeAlias
 
 from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
 from hacore.admin.explain.conditions import find_obstacles
-from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.schema import UNREADABLE, Resource, ServiceRecord, lrm_key
 from hacore.core.errors import OperationFailedError
@@ -97,28 +96,6 @@ def reach_state(sid: str, state: str, view: ClusterView) -> Obstacles:
     else:
         is_reached = record.state == "stopped"
     if not is_reached:
-        yield describe_wait(view, sid)
-
-
-def reach_member_state(sid: str, name: str, wanted: str, view: ClusterView) -> Obstacles:
-    """Wait until the member is ``started`` or ``stopped``, as are the later members that its request concerns."""
-    service = view.services.get(sid)
-    member = next((it for it in service.members if it.name == name), None) if service else None
-    if not (service and member):
-        raise _make_conflict(sid)
-    is_stop_requested = member.requested == "stopped" or service.requested != "started"
-    if is_stop_requested != (wanted == "stopped"):
-        raise _make_conflict(sid)
-    if wanted == "stopped":
-        is_reached = member.state == "stopped"
-    else:
-        later = [] if member.optional else service.members[service.members.index(member) :]
-        awaited = [member, *(it for it in later if not it.optional and it.requested != "stopped")]
-        states = {(it.requested, it.state, it.health in {STARTING, UNHEALTHY}) for it in awaited}
-        is_reached = service.running and states == {("started", "running", False)}
-    if not is_reached:
-        if service.state == "error":
-            raise _make_failure(view, sid)
         yield describe_wait(view, sid)
 
 

@@ -99,7 +99,7 @@ def check_redundancy(
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
     is_pair = file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= fencing.keys()
-    stopped = {sid for sid, resource in file.services.items() if sid not in started or resource.is_partly_stopped}
+    stopped = file.services.keys() - started
     never = _add_waiting(file.rules, stopped, started) - stopped
     losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
     if waiting := tuple(find_shortages(start)):

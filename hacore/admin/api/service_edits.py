@@ -35,7 +35,6 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
-from hacore.core.documents.checks import get_part_id
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import (
@@ -51,7 +50,6 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.errors import NotFoundError, RefusedError, WaitTimeoutError
-from hacore.core.evidence.detached_parts import assign_roles
 from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
     check_stable,
@@ -171,24 +169,18 @@ class ServiceEditor(StoreConnection):
             )
         return _conclude_service(self, revision, sid)
 
-    def start(self, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
-        """Request the state started; done when the service runs. Raises RefusedError if nothing would start it.
-
-        With ``member``, undo the stop of that member of a group instead.
-        """
+    def start(self, sid: str, *, dry_run: bool = False) -> Applied:
+        """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
         for condition in find_conditions(ClusterView(read(self.store), time_of_day_s())):
             if condition.code in START_REFUSALS and condition.subject in {"", sid}:
                 raise RefusedError(condition.text)
-        if member is not None:
-            return _request_member_state(self, sid, member, "started", dry_run=dry_run)
         return self.change(sid, state="started", dry_run=dry_run)
 
-    def restart(self, sid: str, *, member: str | None = None) -> Applied:
-        """Stop a service and start it on its node, with its current configuration. Raises RefusedError unless it runs.
+    def restart(self, sid: str) -> Applied:
+        """Stop a service and start it on its node, with its current configuration.
 
-        With ``member``, restart only that member of a group, and the later ones unless it is optional.
+        Raises RefusedError unless it runs.
         """
-        name = None if member is None else member.rpartition(":")[2]
 
         def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
             resource = get_managed(snapshot, sid)
@@ -200,23 +192,16 @@ class ServiceEditor(StoreConnection):
             if record is None or record.state not in RESTARTABLE_STATES:
                 state = record.state if record else "not managed yet"
                 raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
-            if name is not None:
-                return old.with_service(sid, _count_member_restart(sid, resource, name))
             return old.with_service(sid, count_change(resource, restart=True))
 
         revision = write_configuration(self, request_restart)
-        if name is not None:
-            return conclude(self, revision, partial(goals.reach_member_state, sid, name, "started"))
         return _conclude_service(self, revision, sid)
 
-    def stop(self, sid: str, *, member: str | None = None, dry_run: bool = False) -> Applied:
+    def stop(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state stopped; done when the service has ended. It is killed after its stop timeout.
 
-        A service that is already requested to be stopped or disabled keeps that state. With ``member``, stop only that
-        member of a group, and the later ones unless it is optional.
+        A service that is already requested to be stopped or disabled keeps that state.
         """
-        if member is not None:
-            return _request_member_state(self, sid, member, "stopped", dry_run=dry_run)
 
         def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
             resource = get_managed(snapshot, sid)
@@ -381,42 +366,6 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
         outcome = check_progress(restore_configuration(cluster, undo))
     if not outcome.done:
         raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
-
-
-def _request_member_state(cluster: StoreConnection, sid: str, member: str, state: str, *, dry_run: bool) -> Applied:
-    name = member.rpartition(":")[2]
-
-    def request(snapshot: Snapshot, old: Configuration) -> Configuration:
-        resource = get_managed(snapshot, sid)
-        stopped = {*resource.stopped_members, name} if state == "stopped" else {*resource.stopped_members} - {name}
-        new = replace(resource, stopped_members=sorted(stopped))
-        if state == "started":
-            _require_enabled(sid, new, name)
-        return old.with_service(sid, new)
-
-    revision = write_configuration(cluster, request, dry_run=dry_run)
-    if state == "started" and revision.new.services[sid].state != "started":
-        return conclude(cluster, revision)  # it starts with its group
-    return conclude(cluster, revision, partial(goals.reach_member_state, sid, name, state))
-
-
-def _require_enabled(sid: str, resource: Resource, name: str) -> None:
-    """Raise InvalidInputError if the group has no such member, and RefusedError if a stop keeps the member down."""
-    part = get_part_id(sid, resource, name)
-    for stopped in resource.stopped_members:
-        if part in assign_roles(resource.part_ids(), resource.optional_members, [stopped]).disabled:
-            raise RefusedError(
-                f"{part} cannot run while {stopped} is stopped; run `hacore start {sid} --member {stopped}`"
-            )
-
-
-def _count_member_restart(sid: str, resource: Resource, name: str) -> Resource:
-    """Return the resource with a request to restart the member. Raises InvalidInputError and RefusedError."""
-    _require_enabled(sid, resource, name)
-    if not assign_roles(resource.part_ids(), resource.optional_members, [name]).disabled:
-        raise RefusedError(f"{name} is the first required member, so all would restart; run `hacore restart {sid}`")
-    restarts = resource.member_restarts
-    return replace(resource, member_restarts={**restarts, name: restarts.get(name, 0) + 1})
 
 
 def _drop_service(sid: str, old: Configuration) -> Configuration:

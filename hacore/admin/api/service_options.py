@@ -16,7 +16,6 @@ from hacore.admin.api.arguments import (
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.schema import (
-    MEMBER_LISTS,
     SERVICE_SETTINGS,
     Resource,
     dump,
@@ -29,7 +28,7 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
 _OPTION_NAMES = (
-    *(*SERVICE_SETTINGS, *TYPE_SETTINGS, *MEMBER_LISTS),
+    *(*SERVICE_SETTINGS, *TYPE_SETTINGS, "optional_members"),
     *("settings", "secrets", "health", "member_health", "holds"),
 )
 
@@ -59,9 +58,9 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
 
 
 def _drop_former_members(resource: Resource, config: dict[str, JSON]) -> Resource:
-    """Return the resource without the optional and stopped members that the new configuration lacks."""
+    """Return the resource without the optional members that the new configuration lacks."""
     names = {part.partition(":")[2] for part in replace(resource, config=config).part_ids()}
-    return replace(resource, **{key: [it for it in getattr(resource, key) if it in names] for key in MEMBER_LISTS})
+    return replace(resource, optional_members=[name for name in resource.optional_members if name in names])
 
 
 def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:

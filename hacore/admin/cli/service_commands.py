@@ -74,7 +74,7 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         "--optional-members",
         metavar="NAME,...",
         callback=_parse_member_names,
-        help='All members whose failure or stop leaves the others running; "" for none (groups only).',
+        help='All members whose failure leaves the others running; "" for none (groups only).',
     ),
     click.option(
         "--holds",
@@ -311,63 +311,44 @@ def config(only: str, as_json: bool) -> None:
         click.echo("no services are configured; see `hacore add --help`")
 
 
-member_option = click.option(
-    "--member", metavar="NAME", help="Only this member of a group, and the later ones unless it is optional."
-)
-
-
-def _name_subject(sid: str, member: str | None) -> str:
-    return f"{member} of {sid}" if member else sid
-
-
 @click.command(short_help="Start a stopped service.")
 @service_argument
-@member_option
 @wait_option
 @dry_run_option
-def start(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
+def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Start a service; its requested state becomes started. An ignored service is managed again.
-
-    --member undoes `hacore stop --member`, and leaves the requested state of the group as it is.
 
     \b
     Example:
       hacore start proc:web --wait 30
     """
-    started = open_cluster().start(sid, member=member, dry_run=dry_run)
-    report_change(started, f"{_name_subject(sid, member)}: requested state started", wait_s, dry_run=dry_run)
+    started = open_cluster().start(sid, dry_run=dry_run)
+    report_change(started, f"{sid}: requested state started", wait_s, dry_run=dry_run)
 
 
 @click.command()
 @service_argument
-@member_option
 @wait_option
-def restart(sid: str, member: str | None, wait_s: float | None) -> None:
+def restart(sid: str, wait_s: float | None) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
     --max-restart times on its node, then on others. The master requests the new start, so the service stays down while
     no master is elected.
 
-    With --member, changed settings take effect if all changed members are down together. Otherwise a changed optional
-    member stays down until the group is restarted, and a changed required member restarts the group. So does a required
-    member that fails to start.
-
     \b
-    Examples:
+    Example:
       hacore restart proc:web --wait 30
-      hacore restart group:pbx --member fail2ban
     """
-    restarted = open_cluster().restart(sid, member=member)
-    report(restarted, wait_s, f"{_name_subject(sid, member)}: restart requested")
+    restarted = open_cluster().restart(sid)
+    report(restarted, wait_s, f"{sid}: restart requested")
 
 
 @click.command(short_help="Stop a service.")
 @service_argument
-@member_option
 @wait_option
 @dry_run_option
-def stop(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> None:
+def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a service; its requested state becomes stopped.
 
     It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
@@ -375,18 +356,13 @@ def stop(sid: str, member: str | None, wait_s: float | None, dry_run: bool) -> N
     If its node fails, the service is assigned to another node, but not started. Start it again with
     `hacore start SERVICE`.
 
-    A member stays stopped until `hacore start --member`, also after a restart or a failover of its group. While a
-    required member is stopped, the health check of the whole group is not run, and the group counts as down for
-    rules with --after or --requires.
-
     \b
     Examples:
       hacore stop proc:web
       hacore stop proc:web --wait 30
-      hacore stop group:pbx --member fail2ban
     """
-    stopped = open_cluster().stop(sid, member=member, dry_run=dry_run)
-    report_change(stopped, f"{_name_subject(sid, member)}: requested state stopped", wait_s, dry_run=dry_run)
+    stopped = open_cluster().stop(sid, dry_run=dry_run)
+    report_change(stopped, f"{sid}: requested state stopped", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Declare that a mount or container belongs to no service.")

@@ -157,20 +157,17 @@ def _format_status(status: ClusterStatus) -> list[str]:
 
 def _member_lines(sid: str, service: ServiceStatus, was: str) -> Iterator[tuple[str, ...]]:
     """Yield a line per member, unless the line of the group states the same of all."""
-    if service.state == "stopped" and all(member.requested != "stopped" for member in service.members):
-        return
-    if all(map(_is_healthy, service.members)):
+    if service.state == "stopped" or all(map(_is_healthy, service.members)):
         return
     for number, member in enumerate(service.members, 1):
         exits = f"unexpected exits: {member.exits}" if member.exits else ""
         place = f"{number} of {len(service.members)} in {sid}"
-        request = "" if member.requested == "started" else f"requested {member.requested}"
         role = "optional" if member.optional else ""
-        yield "member", member.id, place, was + member.state, _format_health(member, was), exits, role, request
+        yield "member", member.id, place, was + member.state, _format_health(member, was), exits, role
 
 
 def _is_healthy(member: PartStatus) -> bool:
-    return (member.requested, member.state) == ("started", "running") and member.health in {None, "healthy"}
+    return member.state == "running" and member.health in {None, "healthy"}
 
 
 def _format_exits(service: ServiceStatus) -> str:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.document_repair import advise_repair
-from hacore.core.documents.checks import DISABLED, FAILED, STUCK, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.checks import FAILED, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
     COPIES_REPORT,
     HANGS_REPORT,
@@ -54,7 +54,7 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
-from hacore.core.evidence.detached_parts import assign_roles
+from hacore.core.evidence.detached_parts import select_optional
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.dry_run import (
     describe_held_starts,
@@ -146,14 +146,8 @@ class PartStatus(Struct, frozen=True):
     """As for a service."""
     health_reason: str | None
     problem: str | None = None
-    """Why an optional or stopped part has failed, is stuck, or cannot be monitored."""
+    """Why an optional part has failed, is stuck, or cannot be monitored."""
     optional: bool = False
-    requested: Literal["started", "stopped", "restarted"] = "started"
-    """What an operator has requested for this part, or for a required one before it."""
-
-    @property
-    def name(self) -> str:
-        return self.id.partition(":")[2]
 
 
 class ServiceStatus(Struct, frozen=True):
@@ -454,6 +448,7 @@ class ClusterView:
             is_in_doubt = bool(part_ids) and outcome == "success" and _is_success_in_doubt(snapshot, sid, record, lrm)
             new_parts = _describe_new_parts(resource, lrm.versions.get(sid, 0))
             report = (None, {}) if is_in_doubt else (outcome, new_parts | parts)
+            optional = select_optional(part_ids, resource.optional_members if resource else ())
             members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
             services[sid] = ServiceStatus(
                 state=record.state or None,
@@ -472,7 +467,7 @@ class ClusterView:
                 problem="; ".join(filter(None, self.problems.get(sid, ()))) or None,
                 last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
                 exits=exits[sid],
-                members=list(_add_requests(sid, members, resource, record, lrm)) if resource and members else [],
+                members=[replace(part, optional=part.id in optional) for part in members],
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
                 outcome=lrm.results.get(record.request_id),
@@ -602,23 +597,8 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
-_DOWN_STATES = {it: it for it in (WAITING, "stopped", FAILED, STUCK)} | {DISABLED: "stopped", UNOBSERVED: "unknown"}
+_DOWN_STATES = {it: it for it in (WAITING, "stopped", FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
-
-
-def _add_requests(
-    sid: str, parts: Sequence[PartStatus], resource: Resource, record: ServiceRecord, lrm: LrmStatus
-) -> Iterator[PartStatus]:
-    """Yield the parts with the operator's settings and open requests for them."""
-    ids, restarts = resource.part_ids(), resource.member_restarts.items()
-    roles = assign_roles(ids, resource.optional_members, resource.stopped_members)
-    pending = [
-        name for name, number in restarts if record.running and lrm.versions.get(member_key(sid, name)) != number
-    ]
-    requests = dict.fromkeys(assign_roles(ids, resource.optional_members, pending).disabled, "restarted")
-    requests |= dict.fromkeys(roles.disabled, "stopped")
-    for part in parts:
-        yield replace(part, optional=part.id in roles.optional, requested=requests.get(part.id, "started"))
 
 
 def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:

@@ -160,9 +160,7 @@ class WarningCode(StrEnum):
     MEMBER_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """An optional member of the group has failed, and is retried on its node. The others keep running."""
     MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """An optional or stopped member cannot be stopped or monitored, which would block a move of the group."""
-    MEMBER_STOPPED = auto(), Subject.SERVICE, Severity.WARNING
-    """An operator has requested that a required member of the group is stopped."""
+    """An optional member cannot be stopped or monitored, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service may be down: its node is online, but has booted or released its lock since it last reported."""
     STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -244,7 +242,7 @@ class WarningCode(StrEnum):
     HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
     """The service has not passed its health check since its start."""
     MEMBER_PENDING = auto(), Subject.SERVICE, Severity.DELAY
-    """A member of the running group has not been started, stopped or restarted yet."""
+    """A member of the running group has not been started yet."""
     OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
     """An operation outside hacore has locked the service, and no request waits for it."""
     CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE

@@ -28,8 +28,6 @@ from hacore.core.protocol.tables.service_table import SERVICE
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
-_SETTLED_MEMBERS = frozenset({("started", "running"), ("stopped", "stopped")})
-"""The pairs of request and state in which a member of a group waits for nothing."""
 
 
 def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -44,7 +42,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
         yield from _check_start(view, sid, service)
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
-        yield from _check_members(view, sid, service)
+        yield from _check_members(sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
 
@@ -254,24 +252,21 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
         yield Condition(WarningCode.HEALTH_PENDING, sid, problem)
 
 
-def _check_members(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield the members without which the group runs, and those that are not as requested."""
+def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield the members without which the group runs."""
     for member in service.members:
-        subject, arguments = f"{member.id} of {sid}", f"{sid} --member {member.name}"
+        subject = f"{member.id} of {sid}"
         logs = f"see `hacore logs {member.id}`"
-        if member.state == FAILED and member.requested == "started":
+        if member.state == FAILED:
             problem = f"the optional member {subject} has failed on {service.node}, and is retried: {member.problem}"
-            remedy = f"{logs}; to end the retries, run `hacore stop {arguments}`"
+            remedy = f"{logs}; a change of its settings needs `hacore restart {sid}`"
             yield Condition(WarningCode.MEMBER_FAILED, sid, problem, remedy)
-        elif member.problem and member.state != FAILED:
+        elif member.problem:
             verb = "stopped" if member.state == STUCK else "monitored"
             problem = f"{subject} cannot be {verb} on {service.node}, which would block a move: {member.problem}"
             yield Condition(WarningCode.MEMBER_STUCK, sid, problem, f"hacore keeps trying; {logs}")
-        elif service.running and (member.requested, member.state) not in _SETTLED_MEMBERS:
-            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not {member.requested} yet")
-        if member.name in view.resources[sid].stopped_members and not member.optional:
-            problem = f"{subject} is requested to be stopped, with any later members"
-            yield Condition(WarningCode.MEMBER_STOPPED, sid, problem, f"to undo that, run `hacore start {arguments}`")
+        elif service.running and member.state != "running":
+            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not started yet")
 
 
 def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

@@ -100,7 +100,6 @@ class CibRules:
             table = RULE_TABLES[bond] | {"resources": [later, first]}
             if table["type"] == "start-order":
                 table |= {"resources": [later], "after": [first]}
-                self._hold_if_blocked(relation)
                 if primary in services.disks[primary] - services.companions[dependent]:
                     text = f"{later} may start on a node without {primary.id}; if it needs that disk, make one group"
                     self._result.differ(element.origin, ("services", later), "disk", text, [dependent.id])
@@ -129,14 +128,6 @@ class CibRules:
         if found := disks.get(primary, set()) | (disks.get(dependent, set()) & {dependent}):
             reason = f"{dependent.id} and {primary.id} could run on two nodes, one without {join_ids(found)}"
             self._constraints.hold([dependent, primary], reason)
-
-    def _hold_if_blocked(self, relation: CibRelation) -> None:
-        """Hold a dependent that Pacemaker runs, but that would wait for a stopped member of the primary's group."""
-        group = self._services.service_of[relation.primary]
-        stopped = {*group.table.get("stopped_members", ())} - {*group.table.get("optional_members", ())}
-        if stopped and relation.bond is not Bond.PREFERABLY_AFTER and relation.dependent not in self._services.stopped:
-            reason = f"{relation.dependent.id} would wait for the stopped member {min(stopped)} of {group.sid}"
-            self._constraints.hold([relation.dependent], reason)
 
     def _check_within_group(self, relation: CibRelation) -> None:
         element, dependent, bond, primary = relation

@@ -221,7 +221,9 @@ class CibServices:
         if members[0] in stopped:
             table["state"] = "stopped"
         elif stopped:
-            table["stopped_members"] = [member.name for member in stopped]
+            # A group runs all its members or none, so either state would change what runs.
+            reason = f"{service.sid} would start what is stopped, unless you remove it: {join_ids(stopped)}"
+            self._constraints.hold(members, reason)
         for member in stopped:
             if self._running[member] and not self._needs[member] & self._off:
                 self._constraints.hold([member], f"{member.id} runs, but could not start again")

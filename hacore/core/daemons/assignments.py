@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
 
-from hacore.core.documents.checks import lacks_required_member
 from hacore.core.documents.rules import StartOrder, index_requirements
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
@@ -19,7 +18,6 @@ from hacore.core.documents.schema import (
     ServiceRecord,
     Settings,
     Status,
-    member_key,
     parse_memory,
 )
 from hacore.core.documents.unowned import Unowned, list_declared, select_unowned
@@ -81,16 +79,10 @@ class NodeDuties:
 
     def awaits_dependents(self, job: Job, waited_s: float) -> bool:
         """Whether the job would stop its service too early. One with a lock goes ahead, to find the end of the lock."""
-        if not self._is_planned_stop(job) or job.sid in self.lrm_status.busy:
+        is_planned_stop = job.restart or job.state in STOPPING_STATES
+        if not is_planned_stop or job.sid in self.lrm_status.busy:
             return False
         return waited_s < max(find_awaited_stops(self.status, job.sid, self.required_by).values(), default=0.0)
-
-    def _is_planned_stop(self, job: Job) -> bool:
-        """Whether the job stops its service, or the first of the required members that an operator stops."""
-        if job.restart or job.state in STOPPING_STATES:
-            return True
-        resource, health = self.resource_or_default(job.sid), self.lrm_status.health.get(job.request_id, {})
-        return job.state == "watch" and resource.is_partly_stopped and not lacks_required_member(resource, health)
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:
@@ -109,12 +101,6 @@ class NodeDuties:
     def local_records(self) -> Sequence[tuple[str, ServiceRecord]]:
         """The records whose node is this node, by sid."""
         return sorted((sid, record) for sid, record in self.records if record.node == self.node)
-
-    @cached_property
-    def version_keys(self) -> Sequence[str]:
-        """The keys that ``LrmStatus.versions`` may have."""
-        sids = [sid for sid, _ in self.local_records]
-        return sids + [member_key(sid, name) for sid in sids for name in self.resource_or_default(sid).member_restarts]
 
     @cached_property
     def monitored_services(self) -> frozenset[str]:
@@ -218,7 +204,6 @@ class NodeDuties:
             checks=checks,
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
             optional_members=tuple(resource.optional_members),
-            stopped_members=tuple(resource.stopped_members),
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
         )
@@ -342,7 +327,6 @@ class NodeDuties:
             shared_storage=resource.shared_storage,
             is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
             optional_members=tuple(resource.optional_members),
-            stopped_members=tuple(resource.stopped_members),
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
         )
@@ -367,8 +351,6 @@ class StatusChanges:
     holders: dict[str, str] = field(default_factory=dict)
     not_running: set[str] = field(default_factory=set)
     versions: dict[str, int] = field(default_factory=dict)
-    progress: set[str] = field(default_factory=set)
-    """The keys of the versions that are worth a write."""
     exits: Counter[str] = field(default_factory=Counter)
     """Added to the published counts."""
     problems: dict[str, Problem | None] = field(default_factory=dict)
@@ -384,16 +366,11 @@ class StatusChanges:
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
         reports = self.exits, self.problems, self.busy, self.cleared, self.health, self.side_effects
-        return any((self.results, self.start_ids, self.progress, *reports))
+        return any((self.results, self.start_ids, *reports))
 
-    def get_version(self, key: str, duties: NodeDuties) -> int:
+    def get_version(self, sid: str, duties: NodeDuties) -> int:
         """Return an entry of ``LrmStatus.versions``, published or not."""
-        return self.versions.get(key, duties.lrm_status.versions.get(key, 0))
-
-    def record_progress(self, key: str, version: int) -> None:
-        """Keep a version that changes without a new result."""
-        self.versions[key] = version
-        self.progress.add(key)
+        return self.versions.get(sid, duties.lrm_status.versions.get(sid, 0))
 
     def get_result(self, request_id: str, duties: NodeDuties) -> str:
         """Return the outcome of a request, published or not; "" if there is none."""
@@ -441,7 +418,7 @@ class StatusChanges:
         """Keep that a required service was started, or that a member of it has failed which is not optional."""
         if outcome.sid not in duties.required_by:
             return
-        if outcome.started or outcome.failed_member or outcome.is_resumed:
+        if outcome.started or outcome.failed_member:
             self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
@@ -476,7 +453,8 @@ class StatusChanges:
             named = {record.request_id for record in duties.status.services.values()}
             self.results = {id_: published.results[id_] for id_ in lost & named} | self.results
         if lost := published.versions.keys() - duties.lrm_status.versions.keys():
-            self.versions = {key: published.versions[key] for key in duties.version_keys if key in lost} | self.versions
+            restored = {sid: published.versions[sid] for sid, _ in duties.local_records if sid in lost}
+            self.versions = restored | self.versions
 
     def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
         """Return the published status with these changes, and without the entries that are no longer needed."""
@@ -493,7 +471,7 @@ class StatusChanges:
             results,
             holders={id_: node for id_, node in sorted((old.holders | self.holders).items()) if id_ in results},
             not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
-            versions={key: versions[key] for key in duties.version_keys if versions.get(key)},
+            versions={sid: versions[sid] for sid, _ in local if versions.get(sid)},
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             side_effects={sid: side_effects[sid] for sid, _ in local if side_effects.get(sid)},

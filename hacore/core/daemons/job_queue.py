@@ -11,7 +11,7 @@ from typing import NamedTuple
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.core.daemons.shutdown import ShutdownStops
 from hacore.core.daemons.start_gate import NodeChecks, StartGate
-from hacore.core.documents.checks import DISABLED, is_usable
+from hacore.core.documents.checks import is_ready
 from hacore.core.documents.schema import ServiceRecord, member_key
 from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
@@ -129,7 +129,7 @@ class CrashWindow:
         """Count an unexpected exit if the job has found one, and return whether it has."""
         was_restored = job.purpose is Purpose.UPKEEP and outcome.started
         restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
-        is_intended = job.restart or outcome.holder or outcome.is_core_intact
+        is_intended = job.restart or outcome.holder
         found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
         if found_down or restarted or outcome.started:
             self._leave_out_worker(job.sid, now_s)
@@ -272,8 +272,6 @@ class JobQueue:
         self.chosen_job: Job | None = None
         self.further_jobs: list[Job] = []
         """The jobs that were chosen together with that one."""
-        self._members_down: dict[str, set[str]] = {}
-        """By group: the members that its last job had to keep stopped, or to stop for a restart."""
         self._job_versions: dict[str, int] = {}
         """By service: the version of the configuration in its last job."""
 
@@ -301,22 +299,10 @@ class JobQueue:
                 self.changes.exits[job.sid] += 1
                 if outcome.failed_member:
                     self.changes.exits[member_key(job.sid, outcome.failed_member)] += 1
+            self.changes.exits.update(member_key(job.sid, member) for member in outcome.failed_optional)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self.changes.versions[job.sid] = job.version
-            self._record_members(job, outcome, duties)
             self._settle_request(job, outcome, duties, now_s)
-
-    def _record_members(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Count the failures of optional members, and note the restarts and changes that members have got."""
-        self.changes.exits.update(member_key(job.sid, member) for member in outcome.failed_optional)
-        if outcome.is_updated and not self._is_restart_requested(job.sid, duties):
-            self.changes.record_progress(job.sid, job.version)
-        if outcome.code != "success":
-            return
-        stopped = {part.partition(":")[2] for part, health in outcome.health.items() if health.state == DISABLED}
-        for name, number in job.member_restarts.items():
-            if name in stopped or outcome.started or job.state == "new":
-                self.changes.record_progress(member_key(job.sid, name), number)
 
     def _settle_request(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Answer the job's request, or note that it must be executed again."""
@@ -361,7 +347,6 @@ class JobQueue:
             for sid, record in duties.local_records
             if (job := self.workers.running.get(sid))
             and is_check(job)
-            and not job.member_restarts
             and job.request_id == record.request_id
             and duties.lrm_status.results.get(job.request_id) == "success"
             and sid not in duties.lrm_status.problems
@@ -401,7 +386,7 @@ class JobQueue:
             _, sid = min(due)
             job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
             request_id = Purpose.UPKEEP.make_request_id(sid)
-            self.upkeep_job = job and replace(self._add_restarts(job, duties), request_id=request_id)
+            self.upkeep_job = job and replace(job, request_id=request_id)
 
     def end_upkeep(self) -> None:
         """Start no service without a request any more: unguarded, this node may lose any of them."""
@@ -448,9 +433,9 @@ class JobQueue:
         restart = runs and self._is_restart_due(sid, duties)
         is_awaited = runs and self.start_gate.is_check_due(sid, duties)
         if is_awaited:
-            is_awaited = is_usable(duties.resource_or_default(sid), self.changes.get_health(record.request_id, duties))
+            is_awaited = is_ready(self.changes.get_health(record.request_id, duties))
         is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
-        is_due = not outcome or restart or is_awaited or is_check_due or (runs and self._has_member_news(sid, duties))
+        is_due = not outcome or restart or is_awaited or is_check_due or (runs and self._has_new_member(sid, duties))
         if not is_due or self.workers.is_busy(sid):
             return None
         if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
@@ -458,7 +443,6 @@ class JobQueue:
         tries = len(self.retries.failed_starts_s.get(record.request_id, ()))
         looping = self.crashes.is_looping(sid, duties, now_s)
         job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart, crash_looping=looping)
-        job = job and self._add_restarts(job, duties)
         if job and job.state == "watch" and sid not in self.crashes.watched:
             return replace(job, is_exit_expected=True, crash_looping=False)
         return job
@@ -473,33 +457,13 @@ class JobQueue:
 
     def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started, and a start could follow."""
-        return self._is_restart_requested(sid, duties) and self.node_checks.are_passing(sid)
+        is_requested = self.changes.get_version(sid, duties) < duties.resource_or_default(sid).restart_version
+        return is_requested and self.node_checks.are_passing(sid)
 
-    def _is_restart_requested(self, sid: str, duties: NodeDuties) -> bool:
-        resource = duties.resources.get(sid)
-        return resource is not None and self.changes.get_version(sid, duties) < resource.restart_version
-
-    def _find_member_restarts(self, sid: str, duties: NodeDuties) -> dict[str, int]:
-        """Return the requested restarts for which the members have not been stopped yet."""
-        requested = duties.resource_or_default(sid).member_restarts.items()
-        return {name: it for name, it in requested if self.changes.get_version(member_key(sid, name), duties) != it}
-
-    def _has_member_news(self, sid: str, duties: NodeDuties) -> bool:
-        """Whether a member was added since the group's last job, or other members must be down than in that job."""
-        resource, last_version = duties.resources.get(sid), self._job_versions.get(sid, 0)
-        if resource and any(last_version < added <= resource.version for added in resource.added_versions.values()):
-            return True
-        if resource is None or not (resource.stopped_members or resource.member_restarts):
-            return sid in self._members_down
-        down = {*resource.stopped_members, *self._find_member_restarts(sid, duties)}
-        return down != self._members_down.get(sid, set())
-
-    def _add_restarts(self, job: Job, duties: NodeDuties) -> Job:
-        """Return the job with the requested restarts of members, and with the limit of the pauses between retries."""
-        restarts = self._find_member_restarts(job.sid, duties)
-        if not (restarts or job.optional_members or job.stopped_members):
-            return job
-        return replace(job, member_restarts=restarts, max_start_pause_s=self.timing.max_start_pause_s)
+    def _has_new_member(self, sid: str, duties: NodeDuties) -> bool:
+        """Whether a member was added since the group's last job."""
+        resource, last_version = duties.resource_or_default(sid), self._job_versions.get(sid, 0)
+        return any(last_version < added <= resource.version for added in resource.added_versions.values())
 
     # ---------------------------------------------------------------------------------------- starting workers
 
@@ -521,11 +485,10 @@ class JobQueue:
         self.chosen_job = None
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
+        if job.optional_members:
+            job = replace(job, max_start_pause_s=self.timing.max_start_pause_s)
         self.workers.record_start(job, round_start_s)
         self.crashes.record_start(job.sid, round_start_s)
         self.stops.record_start(job)
         self._job_versions[job.sid] = job.version
-        self._members_down.pop(job.sid, None)
-        if down := {*job.stopped_members, *job.member_restarts}:
-            self._members_down[job.sid] = down
         return job

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties, StatusChanges
-from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult, is_usable
+from hacore.core.documents.checks import UNHEALTHY, Check, CheckCounter, CheckResult, is_ready
 from hacore.core.documents.rules import NO_RULES, CompiledRules
 from hacore.core.documents.schema import RULES, CheckReport, dump
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
@@ -231,8 +231,8 @@ class StartGate:
         return any(id_ not in cleared for id_ in requests)
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
-        """Clear the starts that wait for the job's service, if it runs and is usable."""
+        """Clear the starts that wait for the job's service, if it runs and is ready."""
         runs = job.state in {"started", "watch"} and outcome.code == "success"
         is_awaited = runs and self.is_check_due(job.sid, duties)
-        if is_awaited and is_usable(duties.resource_or_default(job.sid), outcome.health):
+        if is_awaited and is_ready(outcome.health):
             self._changes.cleared[job.sid] = duties.ordered_starts.requests[job.sid]

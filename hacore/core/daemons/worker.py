@@ -62,7 +62,6 @@ class Worker(StateMachine):
         self.observation = Observation("stopped")
         self.failed_member = ""
         self.failed_optional: tuple[str, ...] = ()
-        self.is_updated = self.is_resumed = self.is_core_intact = False
         self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
 
     def work(self) -> RequestGenerator[Outcome]:
@@ -86,9 +85,6 @@ class Worker(StateMachine):
             busy=busy,
             is_absent=is_absent,
             failed_optional=self.failed_optional,
-            is_updated=self.is_updated,
-            is_resumed=self.is_resumed,
-            is_core_intact=self.is_core_intact,
             side_effects=self.observation.side_effects,
         )
 
@@ -103,8 +99,6 @@ class Worker(StateMachine):
                 yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
         elif self.state == "down" and is_expected.get(last_state):
             return
-        elif self.state == "down" and self.is_core_intact:
-            yield from ask(EmitEvent("service_stopped", {"sid": sid}))
         elif (last_state, self.state) in _END_EVENTS:
             kind = _END_EVENTS[last_state, self.state]
             about = {"sid": sid}
@@ -119,10 +113,13 @@ class Worker(StateMachine):
     def _is_upgrading(self) -> bool:
         return self.observation.busy is not None and self.observation.busy.is_upgrade
 
+    def _is_crash_looping(self) -> bool:
+        # The repair of an optional member is no exit, and neither is a start that has waited for a health check.
+        is_routine_repair = self.observation.is_repairable and not self.observation.failed_member
+        return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
+
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
-        self.is_updated = self.is_updated or self.observation.is_updated
-        self.is_core_intact = self.state == "begin" and self.observation.is_core_intact
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -137,7 +134,7 @@ class Worker(StateMachine):
         protocol.TARGET_OVERDUE: lambda worker: worker.job.is_target_overdue,
         protocol.RETRIES_LEFT: lambda worker: worker.job.retries_left > 0,
         protocol.RESTART_DUE: lambda worker: worker.job.restart,
-        protocol.CRASH_LOOPING: lambda worker: worker.job.crash_looping and not worker.is_core_intact,
+        protocol.CRASH_LOOPING: lambda worker: worker._is_crash_looping(),
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
@@ -169,7 +166,7 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        self.failed_optional, self.is_resumed = self.observation.failed_optional, self.observation.is_released
+        self.failed_optional = self.observation.failed_optional
         for member in self.failed_optional:
             yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
         first = self.failed_member or self.observation.next_member

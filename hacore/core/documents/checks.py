@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from hacore.core.documents.schema import MEMBER_LISTS, Resource
+from hacore.core.documents.schema import Resource
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import MAX_VALUE
 from hacore.core.protocol.requests import Health
@@ -18,9 +18,9 @@ from hacore.core.protocol.requests import Health
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 UNMONITORED = "unmonitored"
 """The state of a part that runs with neither a process nor a check."""
-WAITING, FAILED, DISABLED, STUCK, UNOBSERVED = "waiting", "failed", "disabled", "stuck", "unobserved"
-"""The states of a detached part that does not work: it waits for its start, has failed, is stopped as requested,
-cannot be stopped, or its monitor fails."""
+WAITING, FAILED, STUCK, UNOBSERVED = "waiting", "failed", "stuck", "unobserved"
+"""The states of a detached part that does not work: it waits for its start, has failed, cannot be stopped, or its
+monitor fails."""
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -95,32 +95,16 @@ def get_part_id(sid: str, resource: Resource, name: str) -> str:
     return ids[name]
 
 
-def validate_member_lists(sid: str, resource: Resource) -> None:
-    """Raise InvalidInputError if an optional or stopped member does not exist, or no required member would run."""
-    optional, stopped = ({get_part_id(sid, resource, name) for name in getattr(resource, key)} for key in MEMBER_LISTS)
-    required = [part for part in resource.part_ids() if part not in optional]
-    if optional and not required:
+def validate_optional_members(sid: str, resource: Resource) -> None:
+    """Raise InvalidInputError if an optional member does not exist, or no member is required."""
+    optional = {get_part_id(sid, resource, name) for name in resource.optional_members}
+    if optional and optional.issuperset(resource.part_ids()):
         raise InvalidInputError(f"{sid} needs a member that is not optional, by which hacore judges whether it runs")
-    if stopped and required[0] in stopped:
-        raise InvalidInputError(
-            f"{sid} cannot run without its first required member, {required[0]}; to stop all, run `hacore stop {sid}`"
-        )
 
 
 def is_ready(health: Mapping[str, Health]) -> bool:
     """Whether all parts that must run do, and have passed their checks. A check that cannot be run delays nothing."""
     return all(part.is_detached or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
-
-
-def lacks_required_member(resource: Resource, health: Mapping[str, Health]) -> bool:
-    """Whether the node has stopped a required member for an operator, or has tried to."""
-    detached = (part.partition(":")[2] for part, it in health.items() if it.is_detached and it.state != WAITING)
-    return any(name not in resource.optional_members for name in detached)
-
-
-def is_usable(resource: Resource, health: Mapping[str, Health]) -> bool:
-    """Whether a running service is ready, and none of its required members is stopped, or about to be."""
-    return is_ready(health) and not (resource.is_partly_stopped or lacks_required_member(resource, health))
 
 
 def is_unmonitored(health: Mapping[str, Health]) -> bool:

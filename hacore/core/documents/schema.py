@@ -230,9 +230,7 @@ class ServiceConfig(msgspec.Struct):
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
     optional_members: list[str] = []
-    """The names of the group's members whose failure or stop leaves all other members running."""
-    stopped_members: list[str] = []
-    """The names of the members that must not run. Unless such a member is optional, neither do those after it."""
+    """The names of the group's members whose failure leaves all other members running."""
     holds: list[str] = []
     """What it holds outside its processes, such as ``container:web``; or NOTHING. A stop waits for their end."""
     dismissed: list[str] = []
@@ -242,8 +240,6 @@ class ServiceConfig(msgspec.Struct):
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
 """The settings that services of all types have, by name."""
 _SERVICE_LIMITS = _list_limits(SERVICE_SETTINGS)
-MEMBER_LISTS = ("optional_members", "stopped_members")
-"""The settings of groups that are lists of their members' names."""
 
 
 class Resource(ServiceConfig, omit_defaults=True):
@@ -255,8 +251,6 @@ class Resource(ServiceConfig, omit_defaults=True):
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
-    member_restarts: dict[str, int] = {}
-    """By the name of a group's member: how many restarts of that member were requested."""
     added_versions: dict[str, int] = {}
     """By the id of a member that was added to an existing group: the first version that has the member."""
     searched_version: int = 0
@@ -277,11 +271,6 @@ class Resource(ServiceConfig, omit_defaults=True):
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""
         policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
         return policy == "kill"
-
-    @property
-    def is_partly_stopped(self) -> bool:
-        """Whether a required member must not run. For the services that start after it, the group is then down."""
-        return any(name not in self.optional_members for name in self.stopped_members)
 
     def part_ids(self) -> list[str]:
         """The members of a group, in start order. Only for display, because traces hide the configuration."""
@@ -431,8 +420,7 @@ class LrmStatus(msgspec.Struct):
     results: dict[str, str] = {}
     """Outcome by request id, for the request ids in the manager status."""
     versions: dict[str, int] = {}
-    """By service of this node: the version of the configuration with which it was started, unless that is 0.
-    By :func:`member_key` with a name: the last of ``Resource.member_restarts`` for which the member was stopped."""
+    """By service of this node: the version of the configuration with which it was started, unless that is 0."""
     exits: dict[str, int] = {}
     """By service, and by :func:`member_key`: how many times it has exited unexpectedly on this node."""
     problems: dict[str, Problem] = {}
@@ -767,7 +755,7 @@ def lrm_key(node: str) -> str:
 
 
 def member_key(sid: str, member: str) -> str:
-    """The key of a group's member in ``LrmStatus.exits`` and ``LrmStatus.versions``."""
+    """The key of a group's member in ``LrmStatus.exits``."""
     return f"{sid}/{member}"
 
 

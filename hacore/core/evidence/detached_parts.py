@@ -1,4 +1,4 @@
-"""The parts of a group that may be down while the group runs: optional ones, and those that an operator has stopped.
+"""The parts of a group that may be down while the group runs: the optional ones.
 
 These parts are *detached*, and the others are the *core*. Only the core decides whether the group works, but the group
 has ended only if all its parts have. So a detached part that cannot be stopped keeps the group on its node.
@@ -14,36 +14,17 @@ from dataclasses import dataclass
 from math import inf
 from typing import NamedTuple
 
-from hacore.core.documents.checks import DISABLED, FAILED, STUCK, UNOBSERVED, WAITING
+from hacore.core.documents.checks import FAILED, STUCK, UNOBSERVED, WAITING
 from hacore.core.documents.node_reports import shorten_reason
 from hacore.core.evidence.verdicts import Judgement
 from hacore.core.protocol.durations import start_pause_s
 from hacore.core.protocol.requests import Health, Job
 
 
-class PartRoles(NamedTuple):
-    """The ids of a group's optional parts, and of those that must not run."""
-
-    optional: frozenset[str] = frozenset()
-    disabled: frozenset[str] = frozenset()
-
-    @property
-    def detached(self) -> frozenset[str]:
-        return self.optional | self.disabled
-
-
-def assign_roles(parts: Sequence[str], optional_names: Collection[str], stopped_names: Collection[str]) -> PartRoles:
-    """Return the roles of these parts. One always remains in the core, even if the names are meant for other parts."""
-    optional = {part for part in parts if part.partition(":")[2] in optional_names}
-    first = next((part for part in parts if part not in optional), "")
-    if parts and not first:
-        first = parts[0]
-        optional.remove(first)
-    disabled: set[str] = set()
-    for position, part in enumerate(parts):
-        if part != first and part.partition(":")[2] in stopped_names:
-            disabled.update([part] if part in optional else parts[position:])
-    return PartRoles(frozenset(optional), frozenset(disabled))
+def select_optional(parts: Sequence[str], names: Collection[str]) -> frozenset[str]:
+    """Return the ids of the optional parts. One part stays required, even if the names are meant for other parts."""
+    optional = frozenset(part for part in parts if part.partition(":")[2] in names)
+    return optional.difference(parts[:1]) if optional.issuperset(parts) else optional
 
 
 class Repair(NamedTuple):
@@ -59,7 +40,6 @@ class Repair(NamedTuple):
 class DetachedPart:
     """What an LRM has found of a detached part, and when it tries the next start or stop."""
 
-    is_disabled: bool
     health: Health | None = None
     """None while the part works."""
     needs_stop: bool = False
@@ -79,15 +59,12 @@ class DetachedPart:
         may_run = was_started or found.is_present
         is_in_doubt = found.state == "unknown" and not (found.is_silent or self.is_stuck)
         has_failed = failed_check is not None or not (found.state == "running" or is_in_doubt)
-        self.needs_stop = (may_run or found.state == "broken") if self.is_disabled else (may_run and has_failed)
-        self.can_start = not (self.is_disabled or may_run)
+        self.needs_stop = may_run and has_failed
+        self.can_start = not may_run
         reason = found.explain().removeprefix(f"{found.sid}: ")
         if self.needs_stop and self.is_stuck:
             return
-        if self.is_disabled and found.state != "running":
-            has_ended = found.state == "stopped" and not was_started
-            self.health = Health(DISABLED) if has_ended else _describe(UNOBSERVED, reason)
-        elif self.needs_stop and not self.is_disabled:
+        if self.needs_stop:
             self.health = _describe(FAILED, f"health check failed: {failed_check.reason}" if failed_check else reason)
         elif found.state == "running":
             self.health, self.is_refused = None, False
@@ -122,30 +99,18 @@ class DetachedParts:
     def __init__(self) -> None:
         self.parts: dict[str, DetachedPart] = {}
         """By id, in start order. It is replaced as a whole, because other threads read it."""
-        self.released: set[str] = set()
-        """The parts of the core that were down while detached, and have not run since. That is no failure."""
 
-    def assign(self, parts: Sequence[str], roles: PartRoles) -> None:
-        """Follow the operator's settings. A part's stop or start by command ends its pause."""
-        self.released |= {part for part, old in self.parts.items() if old.is_disabled or old.can_start}
-        self.released -= roles.detached
-        assigned = {}
-        for part in filter(roles.detached.__contains__, parts):
-            is_disabled = part in roles.disabled
-            entry = self.parts.get(part) or DetachedPart(is_disabled, Health(WAITING))
-            if entry.is_disabled != is_disabled:
-                entry.is_disabled, entry.failures, entry.retry_s = is_disabled, 0, -inf
-            assigned[part] = entry
-        self.parts = assigned
+    def assign(self, parts: Sequence[str], optional: Collection[str]) -> None:
+        """Follow the operator's settings."""
+        self.parts = {part: self.parts.get(part) or DetachedPart(Health(WAITING)) for part in parts if part in optional}
 
     def plan_repair(self, job: Job, startable: Collection[str], now_s: float) -> Repair:
         """Count the new failures, and return what is due. ``startable``: the parts that wait for no earlier one."""
         stops = {sid: part for sid, part in self.parts.items() if part.needs_stop}
-        failed = tuple(sid for sid, part in stops.items() if not (part.is_disabled or part.is_stuck))
+        failed = tuple(sid for sid, part in stops.items() if not part.is_stuck)
         for sid in failed:
             stops[sid].begin_pause(job, now_s)
         due = {sid: part for sid, part in self.parts.items() if now_s >= part.retry_s}
         starts = tuple(sid for sid, part in due.items() if sid in startable and (part.can_start or sid in failed))
-        # All or none, because a required part must not be stopped before those after it.
         is_stop_due = any(sid in due or not part.is_stuck for sid, part in stops.items())
         return Repair(tuple(stops) if is_stop_due else (), starts, failed)

@@ -31,7 +31,7 @@ from hacore.core.documents.checks import (
     parse_check,
 )
 from hacore.core.errors import InvalidInputError
-from hacore.core.evidence.detached_parts import DetachedParts, PartRoles
+from hacore.core.evidence.detached_parts import DetachedParts
 from hacore.core.protocol.requests import WHOLE, Health, Job, Observation
 
 
@@ -84,10 +84,10 @@ class HealthTracker:
         self.detached: dict[str, DetachedParts] = {}
         """By group that has had such parts since its start."""
 
-    def track_detached(self, sid: str, parts: Sequence[str], roles: PartRoles) -> DetachedParts:
-        """Return the state of the group's detached parts, which have these roles from now on."""
+    def track_detached(self, sid: str, parts: Sequence[str], optional: Collection[str]) -> DetachedParts:
+        """Return the state of the group's detached parts, which are the ``optional`` ones from now on."""
         tracked = self.detached.get(sid) or DetachedParts()
-        tracked.assign(parts, roles)
+        tracked.assign(parts, optional)
         if tracked.parts:
             self.detached[sid] = tracked
         return tracked
@@ -156,9 +156,7 @@ class HealthTracker:
         return monitor.health if monitor and monitor.health.state == UNHEALTHY else None
 
     def has_waited(self, job: Job, parts: Sequence[str], position: int) -> bool:
-        """Whether a part that was not started has waited: for an operator, or for the one before it."""
-        if parts[position] in self._get_detached(job.sid).released:
-            return position > 0
+        """Whether a part that was not started has waited for the one before it."""
         # The check of the part before it may have been removed.
         was_waiting = self.report(job.sid).get(parts[position]) == Health("waiting")
         return position > 0 and (was_waiting or find_check(job, parts[position - 1]) is not None)

@@ -14,7 +14,7 @@ The LRM delays a planned stop until the dependents have ended: see :mod:`hacore.
 
 from __future__ import annotations
 
-from hacore.core.documents.checks import is_usable
+from hacore.core.documents.checks import is_ready
 from hacore.core.documents.schema import NOT_RUNNING_STATES, ServiceRecord
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.start_order import STOPPING_STATES
@@ -52,8 +52,8 @@ def _follow_run(round_state: RoundState, required: str, known_start_ids: dict[st
     lrms = sorted(round_state.lrms.items())
     start_ids = {node: it.start_ids[required] for node, it in lrms if required in it.start_ids}
     if known_start_ids is None:
-        resource, health = round_state.resources.get(required), lrm.health.get(record.request_id, {})
-        if resource and _has_started(round_state, record) and is_usable(resource, health):
+        health = lrm.health.get(record.request_id, {})
+        if required in round_state.resources and _has_started(round_state, record) and is_ready(health):
             status.required_runs[required] = start_ids
         return []
     status.required_runs[required] = known_start_ids | start_ids
@@ -81,17 +81,14 @@ def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
 
 
 def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
-    """Whether the service's LRM is about to stop or restart it, or must keep a required member of it stopped."""
+    """Whether the service's LRM is about to stop or restart it."""
     record = round_state.status.services[sid]
     lrm = round_state.lrm(record.node)
     if sid in lrm.busy:  # a lock delays the stop, perhaps for hours
         return False
     if record.state in STOPPING_STATES:
         return record.request_id not in lrm.results
-    resource = round_state.resources.get(sid)
-    if resource and resource.is_partly_stopped and record.state == "started":
-        return True
-    wanted = round_state.admitted.get(sid) or resource
+    wanted = round_state.admitted.get(sid) or round_state.resources.get(sid)
     if wanted is None or lrm.versions.get(sid, 0) >= wanted.restart_version or not _has_started(round_state, record):
         return False
     return all(it.state == "passing" for it in round_state.placement.checks.of_service(sid, record.node).values())

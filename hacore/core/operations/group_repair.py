@@ -1,4 +1,4 @@
-"""Stop and start the optional and the stopped parts of a group: see :mod:`hacore.core.evidence.detached_parts`."""
+"""Stop and start the optional parts of a group: see :mod:`hacore.core.evidence.detached_parts`."""
 
 from __future__ import annotations
 
@@ -19,11 +19,10 @@ class GroupRepair:
 
     def __init__(self, service: Service, health: HealthTracker, job: Job) -> None:
         self.service, self._host, self._health, self._job = service, service.host, health, job
-        self._detached = health.track_detached(job.sid, service.part_ids, service.roles)
+        self._detached = health.track_detached(job.sid, service.part_ids, service.optional)
 
     def observe(self, found: GroupJudgement) -> None:
         """Record the result of a probe."""
-        self._detached.released.difference_update(found.running)
         for part, judgement in zip(self.service.parts, found.parts, strict=True):
             if entry := self._detached.parts.get(part.sid):
                 failed_check = self._health.find_failed_check(self._job.sid, part.sid)
@@ -57,16 +56,6 @@ class GroupRepair:
             current = {part.sid: split_config(part.config)[0] for part in parts}
         return {part.sid for part in self.service.parts if current.get(part.sid) != split_config(part.config)[0]}
 
-    def has_only_ended_changes(self, found: GroupJudgement) -> bool:
-        """Whether parts have new settings, and all of these parts are down on their own, and have ended."""
-        ended = {
-            part.sid
-            for part, judgement in zip(self.service.parts, found.parts, strict=True)
-            if part.sid in self._detached.parts or part.sid in self._detached.released
-            if judgement.state == "stopped" and not self._host.started.is_part_started(part)
-        }
-        return bool(ended and (changed := self.list_changed()) and changed <= ended)
-
     def carry_out(self, repair: Repair) -> None:
         """Stop and start the parts of the plan."""
         self._stop_all(repair.stops)
@@ -75,10 +64,8 @@ class GroupRepair:
                 self.start(part)
 
     def start(self, part: Part) -> None:
-        """Start a detached part, unless it is disabled. If that fails, stop the part again."""
+        """Start a detached part. If that fails, stop the part again."""
         entry = self._detached.parts[part.sid]
-        if entry.is_disabled:
-            return
         if part.sid in self.list_changed():  # its former address or unit may belong to another service
             self._fail(part, FAILED, ServiceError(f"{part.sid}: its change waits for `hacore restart {self._job.sid}`"))
             return
@@ -94,20 +81,15 @@ class GroupRepair:
             entry.record_start(self._host.read_clock_s())
 
     def _stop_all(self, part_ids: Collection[str]) -> None:
-        """Stop parts in reverse order. A required part keeps running while a later one may use it."""
-        stuck = ""
+        """Stop parts in reverse order."""
         for part in reversed(self.service.parts):
             if part.sid not in part_ids:
-                continue
-            if stuck and part.sid not in self.service.roles.optional:
-                self._fail(part, STUCK, ServiceError(f"{part.sid}: {stuck} must stop first"))
                 continue
             self._health.prepare_stop(self._job.sid, [part.sid])
             try:
                 self.service.stop_part(part, None)
             except ServiceError as problem:
                 self._fail(part, STUCK, problem)
-                stuck = part.sid
             else:
                 self._health.forget(self._job.sid, [part.sid])
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from hacore.core.documents.checks import UNHEALTHY
-from hacore.core.evidence.detached_parts import Repair, assign_roles
+from hacore.core.evidence.detached_parts import Repair, select_optional
 from hacore.core.evidence.health import HealthTracker, find_last_to_start
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.evidence.verdicts import Context, GroupJudgement
@@ -68,9 +68,6 @@ class JobOperations:
         self._processless: list[str] = []
         self.failure: ServiceError | None = None
         """Why the requested stop or move has failed."""
-        self._stopped_members = (*job.stopped_members, *job.member_restarts)
-        if job.state != "watch":  # a start serves as the requested restart
-            self._stopped_members = job.stopped_members
         self._may_repair = job.state in {"started", "watch"} and not job.restart
         """Whether the worker would answer the next probe with a repair. That holds only for its first one."""
         self._repair, self._repair_config = Repair(), job.config
@@ -107,22 +104,12 @@ class JobOperations:
         return self._add_local_data(replace(found, is_pinned=is_pinned))
 
     def add_own_checks(self) -> Job:
-        """Return the job with the health checks that its running parts have brought along.
-
-        Disabled parts have no check. Neither has their group, unless they are optional.
-        """
+        """Return the job with the health checks that its running parts have brought along."""
         checks = dict(self._job.checks)
         with suppress(ServiceError):
             for part in self._host.list_parts(self._sid, self._job.config):
                 if check := find_own_check(self._host.get_driver(part.sid), part):
                     checks.setdefault(WHOLE if part.sid == self._sid else part.sid.partition(":")[2], check)
-        if checks and self._stopped_members:
-            with suppress(ServiceError):
-                roles = self._open(self._read_record() or self._job.config).roles
-                for disabled in roles.disabled:
-                    checks.pop(disabled.partition(":")[2], None)
-                if roles.disabled - roles.optional:
-                    checks.pop(WHOLE, None)
         return self._job if checks == self._job.checks else replace(self._job, checks=checks)
 
     def add_holder(self, outcome: Outcome) -> Outcome:
@@ -251,19 +238,8 @@ class JobOperations:
             return judged
         group = GroupRepair(self._open(config), self._health, self._job)
         group.adopt(found)
-        has_same_parts = config.get("members") == self._job.config.get("members")
-        is_updated = has_same_parts and group.has_only_ended_changes(found)
-        if is_updated:
-            config = self._job.config
-            self._try(lambda: self._host.started.write(self._sid, split_config(config)[0]))
         if self._has_left_core_alone:  # a check may have passed meanwhile; the next job continues that start
-            return Observation("running", is_updated=is_updated)
-        judged = replace(judged, is_updated=is_updated)
-        if judged.next_member:
-            judged = replace(judged, is_released=judged.next_member in self._health.detached[self._sid].released)
-            core = group.service.core_ids
-            unstarted = set(core[core.index(judged.next_member) :])
-            judged = replace(judged, is_repairable=is_updated or unstarted.isdisjoint(group.list_changed()))
+            return Observation("running")
         if not self._may_repair:
             return judged
         self._repair, self._repair_config = group.plan(found), config
@@ -303,7 +279,7 @@ class JobOperations:
 
     def _prepare_start(self, config: Config) -> None:
         service = self._open(config)
-        self._host.require_current(part for part in service.parts if part.sid not in service.roles.detached)
+        self._host.require_current(part for part in service.parts if part.sid not in service.optional)
         for driver, part in service.select(Claiming):
             driver.claim(*part, self._job.released_by)
 
@@ -384,7 +360,7 @@ class JobOperations:
     def _open(self, config: Config) -> Service:
         service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
         if service.is_group:
-            service.roles = assign_roles(service.part_ids, self._job.optional_members, self._stopped_members)
+            service.optional = select_optional(service.part_ids, self._job.optional_members)
             service.refused = self._health.list_refused(self._sid)
         return service
 

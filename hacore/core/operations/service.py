@@ -17,7 +17,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar, cast
 
-from hacore.core.evidence.detached_parts import PartRoles
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     YES,
@@ -102,14 +101,15 @@ class Service:
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
-        self.roles = PartRoles()
+        self.optional: Collection[str] = ()
+        """The ids of a group's optional parts."""
         self.refused: Collection[str] = ()
         """The detached parts whose start was refused. Their agents' errors count as if they lacked their disk."""
 
     @property
     def core_ids(self) -> list[str]:
-        """The parts of a group that are neither optional nor stopped by an operator."""
-        return [part for part in self.part_ids if part not in self.roles.detached]
+        """The parts of a group that are not optional."""
+        return [part for part in self.part_ids if part not in self.optional]
 
     @property
     def part_ids(self) -> list[str]:
@@ -137,7 +137,7 @@ class Service:
             held = collect(self.parts[0], lambda *_: self.footprints.observe_declared())
             if held:
                 judgements = [judge(part.sid, held) for part in self.parts]
-        return judge_group(judgements, self.roles.detached)
+        return judge_group(judgements, self.optional)
 
     def update_side_effects(self, found: GroupJudgement) -> set[str]:
         """Return what has appeared during the starts of the parts. ``found`` shows which starts are still pending."""
@@ -149,7 +149,7 @@ class Service:
         judgements = []
         for part in parts:
             judgements.append(self._observe_part(part, context))
-            if judgements[-1].state == "stopped" and part.sid not in self.roles.optional:
+            if judgements[-1].state == "stopped" and part.sid not in self.optional:
                 context = context._replace(lacks_prerequisites=True)
         return judgements
 
@@ -185,7 +185,7 @@ class Service:
             self._start_alone(self.parts[0])
             return
         for position, part in enumerate(self.parts):
-            if part.sid in self.roles.detached:
+            if part.sid in self.optional:
                 start_detached(part)
                 continue
             try:
@@ -209,7 +209,7 @@ class Service:
             if part in affected:
                 self.stop_part(part, None)
         for part in affected:
-            if part.sid in self.roles.detached:
+            if part.sid in self.optional:
                 start_detached(part)
                 continue
             self.start_part(part)

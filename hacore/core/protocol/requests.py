@@ -348,12 +348,8 @@ class Job:
     """Whether the service was last found down during a package upgrade, so that its end is no failure."""
     optional_members: tuple[str, ...] = ()
     """The names of the group's members whose failure leaves the others running."""
-    stopped_members: tuple[str, ...] = ()
-    """The names of the members that must not run."""
-    member_restarts: Mapping[str, int] = field(default_factory=dict)
-    """By member: the number of a requested restart. A check stops the member, and the next one starts it."""
     max_start_pause_s: float = 0.0
-    """For these three kinds of members: the longest pause before a failed start or stop is tried again."""
+    """For optional members: the longest pause before a failed start or stop is tried again."""
     holds: tuple[str, ...] = ()
     """What the operator has declared that the service holds, such as ``container:web``."""
     unrelated: tuple[str, ...] = ()
@@ -393,8 +389,7 @@ class Health:
     """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
     reason: str = ""
     is_detached: bool = False
-    """Whether the member is optional, stopped by an operator, or new. For its states, see
-    hacore.core.documents.checks."""
+    """Whether the member is optional or new. For its states, see hacore.core.documents.checks."""
 
 
 PACKAGE_UPGRADE = "package upgrade"
@@ -449,12 +444,6 @@ class Outcome:
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
     failed_optional: tuple[str, ...] = ()
     """The optional members that were found to have failed."""
-    is_updated: bool = False
-    """Whether a probe has reported :attr:`Observation.is_updated`."""
-    is_resumed: bool = False
-    """Whether the worker has started a required member that an operator had stopped."""
-    is_core_intact: bool = False
-    """Whether the only probe has reported :attr:`Observation.is_core_intact`, so that ``down`` is no exit."""
     side_effects: tuple[str, ...] | None = None
     """The :attr:`Observation.side_effects` of the last probe."""
 
@@ -576,15 +565,6 @@ class Observation:
     """In a group of which some members run: these members."""
     failed_optional: tuple[str, ...] = ()
     """The optional members whose failure this probe has found."""
-    is_updated: bool = False
-    """Whether the group has got its current configuration just now, because all changed members were down."""
-    is_released: bool = False
-    """Whether ``next_member`` has waited for an operator instead."""
-
-    @property
-    def is_core_intact(self) -> bool:
-        """Whether a group is broken without an exit: its start has waited, or only detached members need work."""
-        return not self.failed_member and (self.is_repairable or self.next_member != "")
 
 
 @dataclass(frozen=True, slots=True)

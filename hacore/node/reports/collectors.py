@@ -30,7 +30,7 @@ from hacore.core.documents.node_reports import (
     shorten_reason,
 )
 from hacore.core.documents.schema import Capacity, Usage, dump
-from hacore.core.evidence.detached_parts import assign_roles
+from hacore.core.evidence.detached_parts import select_optional
 from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError, ServiceError
 from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem
@@ -344,13 +344,13 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:
-    """Return the configurations without optional and stopped members, whose lacks prevent no start."""
+    """Return the configurations without optional members, whose lacks prevent no start."""
     configs: dict[str, Config] = {}
     for sid, resource in duties.resources.items():
         configs[sid] = resource.config
         if parts := resource.part_ids():
-            detached = assign_roles(parts, resource.optional_members, resource.stopped_members).detached
-            configs[sid] = {**resource.config, "members": [part for part in parts if part not in detached]}
+            optional = select_optional(parts, resource.optional_members)
+            configs[sid] = {**resource.config, "members": [part for part in parts if part not in optional]}
     return configs
 
 

@@ -3,7 +3,7 @@
 Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
 the simulated machines with ``status``, ``why waiting`` and the metrics.
 Calm is checked for each decision of a master, against the documents that this master has read, and for each
-operation of a worker on a group with optional or stopped members, against its job.
+operation of a worker on a group with optional members, against its job.
 DependentsFollow is checked with Availability, against the starts that workers have really made.
 
 Rules and memory are interpreted here once more, because the code of placement must not judge itself.
@@ -210,7 +210,6 @@ class DependencyWatch:
             is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
             if (
                 is_restart_due
-                or resources[required].is_partly_stopped
                 or record.state in {"request_stop", "relocate"}
                 or not self._operator.find_nodes(required)
             ):
@@ -302,7 +301,7 @@ class OperationChecker:
         for member in service.members:
             if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
                 yield f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}"
-            if member.id not in running and member.requested == "started" and not _list_warnings(view, sid):
+            if member.id not in running and not _list_warnings(view, sid):
                 yield f"{member.id} of {sid} is down without a warning"
 
     def _is_true_answer(self, sid: str, answer: str) -> bool:
@@ -357,7 +356,7 @@ class OperationChecker:
         self.sim.checker.fail(properties.AVAILABILITY, text)
 
     def _check_members(self) -> None:
-        """Check that the members of each running group are as requested, except those that a fault holds."""
+        """Check that the members of each running group run, except those that a fault holds."""
         end_s = self.sim.now + self.limit_s
         while problem := next(self._find_wrong_members(self.read_view()), ""):
             if self.sim.now > end_s:
@@ -372,11 +371,9 @@ class OperationChecker:
                 continue
             if sid in services.stuck or (service.node, sid) in services.missing_images:
                 continue
-            group, running = view.resources[sid], services.running_parts(service.node, sid)
-            wanted = _list_wanted_parts(group.optional_members, group.stopped_members)
-            missing = [part for part in wanted if part not in running and (sid, part) not in services.failing_parts]
-            if missing or not {*running} <= {*wanted}:
-                yield f"{sid} should run {wanted}, but runs {running}"
+            running = services.running_parts(service.node, sid)
+            if any(part not in running and (sid, part) not in services.failing_parts for part in GROUP_PARTS):
+                yield f"{sid} runs only {running}"
 
     def _await_reaction(self) -> None:
         """Run for ``limit_s``, or until nothing changes, the status is true, and hacore has no service to start."""
@@ -395,8 +392,7 @@ class OperationChecker:
         if view.services[sid].requested != "started" or self.operator.find_nodes(sid):
             return False
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
-            resource = view.resources.get(earlier)
-            if not self.operator.is_running(earlier) or (resource and resource.is_partly_stopped):
+            if not self.operator.is_running(earlier):
                 return False
         return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
@@ -485,7 +481,7 @@ class OperationChecker:
             self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
 
     def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
-        """Check that no stopped member is started, and that no optional or stopped one disturbs the others."""
+        """Check that no optional member disturbs the others."""
         key, calls = (worker.node, request.sid), self.sim.services.driver_calls
         if isinstance(request, Probe):
             self._forbidden[key] = {call: calls[call] for call in self._list_forbidden_calls(worker)}
@@ -497,14 +493,11 @@ class OperationChecker:
     def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
         job: Job = worker.machine.job
         services, node, sid, optional = self.sim.services, worker.node.name, job.sid, job.optional_members
-        allowed = _list_wanted_parts(optional, job.stopped_members)
-        yield from (("start", node, sid, part) for part in GROUP_PARTS if part not in allowed)
         if job.state != "watch" or job.restart or sid in services.hidden:
             return
-        wanted = _list_wanted_parts(optional, [*job.stopped_members, *job.member_restarts])
-        passing = [part for part in (*wanted, WHOLE) if not worker.root.health.find_failed_check(sid, part)]
+        passing = [part for part in (*GROUP_PARTS, WHOLE) if not worker.root.health.find_failed_check(sid, part)]
         working = [part for part in services.running_parts(node, sid) if part in passing]
-        required = {part for part in wanted if part.partition(":")[2] not in optional}
+        required = {part for part in GROUP_PARTS if part.partition(":")[2] not in optional}
         if WHOLE in passing and required and required.issubset(working):
             yield from (("stop", node, sid, part) for part in working)
 
@@ -535,18 +528,6 @@ class OperationChecker:
 
     def on_node_off(self, node: Node, reason: str) -> None:
         """Ignore the event."""
-
-
-def _list_wanted_parts(optional: Collection[str], stopped: Collection[str]) -> list[str]:
-    """Return the parts of a group that should run with these settings."""
-    wanted = []
-    for part in GROUP_PARTS:
-        name = part.partition(":")[2]
-        if name not in stopped:
-            wanted.append(part)
-        elif name not in optional:
-            break
-    return wanted
 
 
 def _list_warnings(view: ClusterView, sid: str) -> list[Condition]:

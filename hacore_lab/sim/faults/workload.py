@@ -14,7 +14,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hacore.core.documents.checks import validate_member_lists
 from hacore.core.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -42,7 +41,7 @@ from hacore.core.documents.schema import (
     StaticStats,
     dump,
 )
-from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.manager.node_lifecycle import refusal_reason
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
@@ -75,7 +74,7 @@ TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_
 RULE_IDS = ("first", "second", "third", "fourth")
 DISK_SIDS, DEVICES = ("disk:a", "disk:b"), ("sda", "sdb")
 GROUP_SID = "group:parts"
-"""The group with optional and stopped members. Its configuration names its members, so the status shows them."""
+"""The group with optional members. Its configuration names its members, so the status shows them."""
 MEMBER_NAMES = [part.partition(":")[2] for part in GROUP_PARTS]
 REMOVAL_RETRY_S = 3.0
 
@@ -103,7 +102,6 @@ class Workload(FaultActions):
             "service_setting": self._set_service_setting,
             "cluster_setting": self._set_cluster_setting,
             "optional": self._break_optional_part,
-            "member_stop": lambda: self._change_group(stopped_members=self._draw_names(0)),
         }
         """The kinds that a cluster file can hold. A fault phase begins with those that it has drawn."""
         self.actions |= self.features | {
@@ -113,7 +111,6 @@ class Workload(FaultActions):
             "reload": self._reload_node,
             "timing": self._change_timing,
             "member": self._change_members,
-            "member_restart": self._restart_part,
         }
         self._first_timing, self._is_configured = sim.timing, False
 
@@ -129,7 +126,7 @@ class Workload(FaultActions):
         sim.write(RULES, {id_: rule for id_, rule in (sim.store[RULES].value or {}).items() if id_ not in RULE_IDS})
         for sid, resource in self.operator.resources.items():
             config = {"device": sid} if sid in DISK_SIDS else resource.config
-            self.operator.configure(sid, replace(resource, shared_storage=True, stopped_members=[], config=config))
+            self.operator.configure(sid, replace(resource, shared_storage=True, config=config))
 
     def reset_settings(self, **settings: JSON) -> None:
         """Replace the cluster's settings, except its timing and the required ones."""
@@ -255,33 +252,17 @@ class Workload(FaultActions):
             self.operator.configure(GROUP_SID, Resource(node, config={"members": [*GROUP_PARTS]}))
         return self.operator.resources[GROUP_SID]
 
-    def _draw_names(self, least: int) -> list[str]:
-        return self.rng.sample(MEMBER_NAMES, self.rng.randint(least, least + 1))
-
-    def _change_group(self, **changes: Any) -> str:
-        try:
-            validate_member_lists(GROUP_SID, replace(self._provide_group(), **changes))
-        except InvalidInputError:
-            return ""
-        return self._change_service(GROUP_SID, **changes)
-
     def _break_optional_part(self) -> str:
         """Declare members optional. One of them crashes, and perhaps never starts again."""
-        names, services = self._draw_names(1), self.sim.services
-        if not (change := self._change_group(optional_members=names)):
+        names, services = self.rng.sample(MEMBER_NAMES, self.rng.randint(1, 2)), self.sim.services
+        self._provide_group()
+        if not (change := self._change_service(GROUP_SID, optional_members=names)):
             return ""
         part, is_lasting = GROUP_PARTS[MEMBER_NAMES.index(names[0])], self._flip_coin()
         services.failing_parts = {(GROUP_SID, part)} if is_lasting else set()
         for node in self.operator.find_nodes(GROUP_SID):
             services.crash(node, GROUP_SID, part)
         return f"{change}; {part} fails for good" if is_lasting else f"{change}; {part} crashes"
-
-    def _restart_part(self) -> str:
-        group, name = self._provide_group(), self.rng.choice(MEMBER_NAMES)
-        if name == next(it for it in MEMBER_NAMES if it not in group.optional_members):
-            return ""
-        restarts = group.member_restarts
-        return self._change_group(member_restarts={**restarts, name: restarts.get(name, 0) + 1})
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""

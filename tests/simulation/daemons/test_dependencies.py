@@ -194,27 +194,6 @@ def test_crash_of_a_member_restarts_dependents_unless_it_is_optional(optional_me
     cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
 
 
-def test_dependent_stops_before_a_required_member_and_waits_for_it() -> None:
-    cluster = CheckedCluster(APP, group := "group:db")
-    services = cluster.sim.services
-    cluster.set_rules(app=StartOrder([APP], [group], restart=True))
-    cluster.sim.run(8)
-    services.driver_calls.clear()
-    services.hanging.add(APP)
-    cluster.operator.configure(group, Resource("n2", stopped_members=["server"]))
-    cluster.wait_until(120, lambda: "unit:server" not in services.running_parts("n2", group))
-    assert not cluster.operator.find_nodes(APP)
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.sim.run(15)
-    cluster.give(f"relocate {group} n3")
-    assert cluster.list_warnings(APP) == [WarningCode.WAITS_FOR_START_ORDER]
-    cluster.operator.configure(group, Resource("n3"))
-    cluster.wait_until(30, lambda: bool(cluster.operator.find_nodes(APP)))
-    assert "unit:server" in services.running_parts("n3", group)
-    cluster.sim.run(10)
-    assert [services.driver_calls[verb, "n1", APP, APP] for verb in ("stop", "start")] == [1, 1]
-
-
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
     chain = Chain()
@@ -252,6 +231,6 @@ def test_rules_hold_among_random_faults(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
-def test_rules_hold_with_optional_and_stopped_members(seed: int) -> None:
-    features = ("requires", "requires", "order", "optional", "member_stop", "member_stop", "member_restart")
+def test_rules_hold_with_optional_members(seed: int) -> None:
+    features = ("requires", "requires", "order", "optional")
     FaultRun(seed, {APP: "n1"}, fault_kinds=(*features, "crash", "relocate", "power", "kill", "health")).run()

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.checks import is_usable
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.checks import is_ready
 from hacore.core.operations import jobs
 from hacore.core.operations.driver import Config, join_config, split_config
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
@@ -300,7 +299,7 @@ def test_slow_start_reports_the_members_that_it_waits_for(node: Node, monkeypatc
     assert [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())] == [("success", {})]
 
 
-# ------------------------------------------------------------------------------------ optional and stopped members
+# ------------------------------------------------------------------------------------------------ optional members
 
 WITH_EXTRA = make_group("ip", "extra", "db")
 
@@ -341,7 +340,7 @@ def test_new_member_is_reported_as_waiting_and_keeps_no_dependent_down(node: Nod
     node.run("started", make_group("ip", "db"))
     outcome = node.run("watch")
     assert (outcome.code, outcome.health["ocf:disk"].state, node.calls()) == ("success", "waiting", "")
-    assert is_usable(Resource("node1"), outcome.health)
+    assert is_ready(outcome.health)
 
 
 def test_former_optional_member_is_never_started_again(node: Node) -> None:
@@ -351,13 +350,3 @@ def test_former_optional_member_is_never_started_again(node: Node) -> None:
         ("success", "failed"),
         "stop extra",
     )
-
-
-def test_stopped_member_waits_for_the_stop_of_later_ones(node: Node) -> None:
-    node.run("started")
-    node.write("stop-db", 1)
-    assert (node.run("watch", stopped_members=("disk",)).code, node.calls()) == ("success", "stop db")
-    (node.home / "stop-db").unlink()
-    assert (node.run("watch", stopped_members=("disk",)).code, node.calls()) == ("success", "stop db, stop disk")
-    outcome = node.run("watch", {**CONFIG, "db": {"agent": "test:it"}}, crash_looping=True)
-    assert (outcome.failed_member, outcome.is_updated, node.calls()) == ("", True, "start disk, start db")

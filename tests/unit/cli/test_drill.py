@@ -82,14 +82,6 @@ def test_stopped_service_is_refused(cluster: FakeCluster) -> None:
         assert f"needs {WEB} running" in run_failing_drill(cluster)["obstacles"][0]
 
 
-def test_group_without_a_required_member_is_refused(cluster: FakeCluster) -> None:
-    with cluster.run_master():
-        cluster.run_ok("add", "group:shop", "--members", "unit:a,unit:b", "--wait", "0")
-        cluster.run_ok("start", "group:shop", "--wait", "9")
-        cluster.run_ok("stop", "group:shop", "--member", "b")
-        assert "needs group:shop running" in run_failing_drill(cluster, "group:shop")["obstacles"][0]
-
-
 def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     """Drill the first service of a chain. Its last running one has this health while the first is on node2."""
 

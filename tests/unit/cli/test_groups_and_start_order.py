@@ -1,7 +1,5 @@
 """The commands for groups and start order."""
 
-from pathlib import Path
-
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
@@ -47,38 +45,16 @@ def test_invalid_group_is_refused(cluster: FakeCluster, options: str, error: str
     assert error in cluster.run_refused(*ADD, *options.split())
 
 
-def test_requests_for_one_member(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD, "--members", "unit:a,unit:b,unit:c", "--optional-members", "c")
-    cluster.put(STATUS, {"services": {"group:shop": {"state": "started", "node": "node1", "request_id": "1"}}})
-    for verb in ("stop", "restart"):
-        assert f"run `hacore {verb} group:shop`" in cluster.run_refused(verb, "group:shop", "--member", "a")
-    for verb in ("stop", "start", "restart"):
-        assert "has no member ''" in cluster.run_refused(verb, "group:shop", "--member", "")
-    cluster.run_ok("stop", "group:shop", "--member", "unit:b")
-    for verb in ("start", "restart"):
-        assert "`hacore start group:shop --member b`" in cluster.run_refused(verb, "group:shop", "--member", "c")
-    assert "stopped_members" in cluster.run_ok("export")
+def test_former_member_is_no_longer_optional(cluster: FakeCluster) -> None:
+    cluster.run_ok(*ADD, "--members", "unit:a,unit:b", "--optional-members", "b")
     cluster.run_ok("set", "group:shop", "--members", "unit:a")
-    assert not [key for key in cluster.value(RESOURCES)["group:shop"] if "member" in key]
-
-
-def test_previews_name_all_that_goes_down_with_a_member(cluster: FakeCluster, tmp_path: Path) -> None:
-    cluster.run_ok(*ADD, "--members", "unit:a,unit:b,unit:c", "--optional-members", "c")
-    cluster.run_ok("add", "unit:app", "--wait", "0")
-    cluster.run_ok("rules", "add", "needs", "unit:app", "--requires", "group:shop")
-    with cluster.run_master():
-        cluster.run_ok("start", "unit:app", "--wait", "9")
-    assert "unit:app" in cluster.run_ok("stop", "group:shop", "--member", "b", "--dry-run")
-    assert "unit:app" not in cluster.run_ok("stop", "group:shop", "--member", "c", "--dry-run")
-    cluster.run_ok("stop", "group:shop", "--member", "b")
-    (file := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
-    assert "1 of 2 started services survive" in cluster.run("plan", "failures", str(file)).stdout
+    assert "optional_members" not in cluster.value(RESOURCES)["group:shop"]
 
 
 def test_member_is_no_service(cluster: FakeCluster) -> None:
     cluster.run_ok(*SHOP)
     assert "group:shop manages" in cluster.run_refused("add", "proc:app", "--node", "node2", "--command", "true")
-    assert "group:shop --member app`" in cluster.run_refused("restart", "proc:app")
+    assert "is a member of group:shop" in cluster.run_refused("restart", "proc:app")
     assert "is a member of group:shop" in cluster.run_refused("rules", "add", "r", "proc:web", "--after", "proc:app")
 
 

@@ -318,7 +318,6 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "health": {},
         "member_health": {},
         "optional_members": [],
-        "stopped_members": [],
         "holds": [],
         "dismissed": [],
     }

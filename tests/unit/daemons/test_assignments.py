@@ -19,7 +19,7 @@ from hacore.core.documents.schema import (
     Settings,
     Status,
 )
-from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Health, Job
+from hacore.core.protocol.requests import PACKAGE_UPGRADE, Busy, Job
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 from hacore.core.protocol.tables.service_table import SERVICE
 
@@ -295,18 +295,12 @@ def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_p
 # ------------------------------------------------------------------------------------- group members and dependents
 
 
-def test_jobs_name_the_optional_and_the_stopped_members() -> None:
-    record, group = record_on("n1", "started"), Resource("n1", optional_members=["log"], stopped_members=["web"])
+def test_jobs_name_the_optional_members() -> None:
+    record, group = record_on("n1", "started"), Resource("n1", optional_members=["log"])
     duties = replace(node_duties(record), configured={"proc:0": group})
     for job in (duties.make_job("proc:0", record, executed=False, tries=0), duties.shutdown_jobs[0]):
         assert job
-        assert (job.optional_members, job.stopped_members) == (("log",), ("web",))
-
-
-def test_restarted_member_has_a_version_of_its_own() -> None:
-    group = Resource("n1", member_restarts={"web": 1})
-    duties = replace(node_duties(record_on("n1", "started")), configured={"proc:0": group})
-    assert duties.version_keys == ["proc:0", "proc:0/web"]
+        assert job.optional_members == ("log",)
 
 
 def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:
@@ -329,23 +323,6 @@ def test_planned_stop_awaits_dependents_up_to_the_longest_timeout(state: str, re
 def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
     duties = make_duties_with_dependents(LrmStatus(busy={"proc:0": Busy("backup")}))
     assert not duties.awaits_dependents(Job("7", "proc:0", "request_stop", {}), 0)
-
-
-@pytest.mark.parametrize(
-    ("state", "member", "health", "must_wait"),
-    [
-        ("watch", "web", {}, True),
-        ("watch", "web", {"proc:web": Health("stopped", is_detached=True)}, False),
-        ("watch", "log", {}, False),
-        ("started", "web", {}, False),
-    ],
-)
-def test_only_the_stop_of_a_running_required_member_awaits_dependents(
-    state: str, member: str, health: dict[str, Health], must_wait: bool
-) -> None:
-    group = Resource("n1", optional_members=["log"], stopped_members=[member])
-    duties = replace(make_duties_with_dependents(LrmStatus(health={"7": health})), configured={"proc:0": group})
-    assert duties.awaits_dependents(Job("7", "proc:0", state, {}), 0) == must_wait
 
 
 # ----------------------------------------------------------------------------------------------------- side effects

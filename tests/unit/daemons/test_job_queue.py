@@ -376,16 +376,6 @@ def test_exits_long_ago_do_not_count() -> None:
         node.now_s += Timing().crash_window_s / 2
 
 
-@pytest.mark.parametrize(("is_intact", "exits"), [(True, {}), (False, {"proc:a": 1})])
-def test_stop_of_an_intact_group_is_no_exit(is_intact: bool, exits: dict[str, int]) -> None:
-    node = start_version(1)
-    node.now_s += MONITOR_S
-    node.spawn()
-    node.end("proc:a", "down", is_core_intact=is_intact)
-    node.publish()
-    assert node.exits == exits
-
-
 def test_requested_restart_is_no_exit() -> None:
     node = start_version(1)
     node.version = node.restart_version = 2

@@ -354,12 +354,6 @@ def test_failed_optional_member_is_reported_but_completes_no_crash_loop() -> Non
     assert EmitEvent("member_failed", {"sid": "group:g", "member": "proc:log"}) in asked
 
 
-def test_outcome_shows_the_update_and_the_release_that_the_first_probe_has_found() -> None:
-    found = Observation("broken", is_repairable=True, next_member="proc:db", is_updated=True, is_released=True)
-    outcome, _ = watch_group(found, Observation("running"))
-    assert (outcome.is_updated, outcome.is_resumed) == (True, True)
-
-
 def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
     outcome, _ = watch_group(Observation("running", side_effects=("mount:/srv",)))
     assert outcome.side_effects == ("mount:/srv",)
@@ -369,12 +363,6 @@ def test_failed_repair_completes_a_crash_loop() -> None:
     waiting = Observation("broken", is_repairable=True, next_member="proc:db")
     outcome, _ = watch_group(waiting, waiting, crash_looping=True)
     assert outcome.code == "failed"
-
-
-def test_stop_of_a_waiting_group_that_cannot_be_repaired_is_no_exit() -> None:
-    outcome, asked = watch_group(Observation("broken", next_member="proc:db"), crash_looping=True)
-    assert (outcome.code, outcome.is_core_intact) == ("down", True)
-    assert asked[-1] == EmitEvent("service_stopped", {"sid": "group:g"})
 
 
 def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:

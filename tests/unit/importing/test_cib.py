@@ -88,6 +88,14 @@ def list_ignored(result: Translation) -> set[str]:
     return {sid.partition(":")[2] for sid, table in result.services.items() if table.get("state") == "ignored"}
 
 
+@pytest.mark.parametrize("options", [{}, {"critical": "false"}])
+def test_group_with_a_stopped_member_is_neither_started_nor_stopped(options: dict[str, str]) -> None:
+    resources = group("G", A, dummy("B", target_role="Stopped", **options)) + C + dummy("unrelated")
+    result = translate(make_cib(resources, order("A", "C")))
+    assert list_ignored(result) == {"G", "C"}
+    assert "group:G would start what is stopped, unless you remove it: B" in str(result.remarks)
+
+
 @pytest.mark.parametrize(("resources", "code"), [(A, 0), (dummy("A", allow_migrate="true"), 3), (A + xml("bundle"), 4)])
 def test_exit_code_is_the_worst_verdict(tmp_path: Path, resources: str, code: int) -> None:
     plain, as_json = (run_import(tmp_path, make_cib(resources), *options) for options in ((), ("--json",)))

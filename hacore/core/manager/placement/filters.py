@@ -547,7 +547,7 @@ class Placement:
         """Whether all services run without which this one or a companion would not start after a move."""
         companions = self.rules.companions(sid)
         needed = {earlier for companion in companions for earlier in self.rules.prerequisites.get(companion, ())}
-        return all(self.is_running(it) and not self.resource(it).is_partly_stopped for it in needed)
+        return all(map(self.is_running, needed))
 
     def is_running(self, sid: str) -> bool:
         """Whether the service is recorded as running, is not paused, and should go on running."""
@@ -563,8 +563,6 @@ class Placement:
         waiting = [sid]
         for later in waiting:
             for earlier in sorted(self.rules.direct_prerequisites.get(later, ())):
-                if earlier in self._records and self.resource(earlier).is_partly_stopped:
-                    return f"{sid} starts only after {earlier}, of which a required member is stopped"
                 if self.is_running(earlier) or earlier in waiting:
                     continue
                 record = self._records.get(earlier)
