@@ -45,6 +45,8 @@ def read_cached_status(path: str) -> CachedStatus | None:
     return CachedStatus(mode, os.makedev(device_major, device_minor), os.makedev(major, minor))
 
 
+MAX_NAMED_USERS = 3
+"""Further users of a mount would crowd the reason for a failed stop out of its warning."""
 MAX_SCANS = 20
 """How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its
 child."""
@@ -146,6 +148,20 @@ def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
             if file and device in {file.file_system, file.device}:
                 found.add(process.pid)
     return found
+
+
+def describe_mount_users(point: str) -> str:
+    """Return which processes have a file or a directory below the mount point open or mapped; "" if none has."""
+    # Only the paths in /proc are compared, because any access to the files would hang with their server.
+    below = f"{point}/"
+
+    def is_user(pid: int) -> bool:
+        paths = (*list_open_files(pid), procfs.read_link(f"/proc/{pid}/cwd"), procfs.read_link(f"/proc/{pid}/root"))
+        is_mapped = os.fsencode(f" {below}") in (procfs.read_file(f"/proc/{pid}/maps") or b"")
+        return is_mapped or any(f"{path}/".startswith(below) for path in paths)
+
+    users = sorted(filter(is_user, running_processes()))[:MAX_NAMED_USERS]
+    return ", ".join(f"process {describe(pid)}" for pid in users)
 
 
 def list_open_files(pid: int) -> set[str]:

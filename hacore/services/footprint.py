@@ -132,7 +132,14 @@ def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
         if ids - {container.id for container in containers}:
             doubt = Unknown("containers run, but their engine does not answer; start it")
             held = {name: doubt for name in names if name.startswith("container:")}
-    return held | {name: Leftover(f"it still holds {name}") for name in names if name in present}
+    return held | {name: _describe_held(name) for name in names if name in present}
+
+
+def _describe_held(name: str) -> Leftover:
+    kind, _, point = name.partition(":")
+    if kind == "mount" and (users := process_search.describe_mount_users(point)):
+        return Leftover(f"it still holds {name}, which is in use by {users}")
+    return Leftover(f"it still holds {name}")
 
 
 # ------------------------------------------------------------------------------------------ mounts and addresses

@@ -110,6 +110,17 @@ PINGING_AGENTS = {"heartbeat:IPv6addr"}
 """The agents whose monitor also finds the address on other nodes, so that only the kernel shows whether it is here."""
 
 
+def explain_failed_unmount(parameters: Parameters) -> str:
+    """Return which processes keep the file system mounted; "" if none is found. Raises OSError."""
+    directory = os.path.normpath(parameters.get("directory", ""))
+    disk = str(_find_disk(parameters.get("device", "")).resolve())  # the directory may be a symbolic link
+    for mount in procfs.read_own_mounts():
+        is_own = mount.point == directory or mount.source == disk
+        if is_own and (users := process_search.describe_mount_users(mount.point)):
+            return f"cannot unmount {mount.point}, which is in use by {users}"
+    return ""
+
+
 def has_link(sid: str, parameters: Parameters, interface: str) -> bool:
     """Whether the network interface exists, is up and has a carrier. Raises :class:`ServiceError`."""
     links = json.loads(_run_ip(sid, parameters, "-json", "link", "show"))

@@ -348,9 +348,12 @@ class OcfDriver(Inspectable, Killable, Packaged):
                 if (survivors := processes.kill()).found:
                     return [survivors]
                 failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
+            check = held_resources.CHECKS.get(agent_id(sid, config))
             if failure:
-                raise failure
-            if check := held_resources.CHECKS.get(agent_id(sid, config)):
+                is_mount = isinstance(check, held_resources.MountCheck)  # its agent's error names no process
+                cause = is_mount and held_resources.explain_failed_unmount(_parameters(sid, config))
+                raise ServiceError(f"{sid}: {cause}") if cause else failure
+            if check:
                 check.release(sid, _parameters(sid, config))
             report = Report("stopped", f"{_agent_name(config)} reports that it is stopped")
             wait_until(lambda: not footprint.find_held(_list_workloads(sid, config)), LEFTOVER_S, POLL_INTERVAL_S)

@@ -118,6 +118,7 @@ class MasterPlans:
             service_table.NODE_FOUND: lambda c, s: UNKNOWN,
             service_table.LACKS_ROOM: self._if_allowed("move"),
             service_table.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
+            service_table.STOP_CHOSEN: lambda c, s: UNKNOWN,
             service_table.STOP_TRIED: lambda c, s: UNKNOWN,
         }
 

@@ -534,6 +534,7 @@ SERVICE_SUBSTITUTIONS = (
         "A disabled service in error counts as stopped, although it was not stopped.",
         {
             "service.request_stop.stuck": (),
+            "service.request_stop.retry": (),
             "service.error.disabled": _row(
                 "error", "disabled", service_table.WANT_DISABLED, "stopped", service_table.CLEAR_FAILURES
             ),

@@ -90,7 +90,7 @@ OPEN_FACTS = {
         lrm.POLICY_FREEZE lrm.POLICY_MIGRATE crm.RESTART_REQUESTED crm.SHUTDOWN_REQUESTED worker.RESTART_DUE
         service.REBALANCE service.STOP_REQUESTED service.MIGRATE_REQUESTED service.RELOCATE_REQUESTED
         service.LIVE_MIGRATABLE service.FENCE_IF_STUCK service.CONFIGURED_ELSEWHERE service.CHANGE_HELD_BACK
-        node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND""",
+        service.STOP_CHOSEN node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND""",
     "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED

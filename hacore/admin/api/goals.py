@@ -51,7 +51,7 @@ def describe_wait(view: ClusterView, sid: str) -> str:
 
 
 def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:
-    """Return the error for a service in the state error, with the remedies."""
+    """Return the error for a service that waits for an operator, as in the state error, with the remedies."""
     return OperationFailedError("; ".join(obstacle.text for obstacle in find_obstacles(view, sid)))
 
 
@@ -183,6 +183,9 @@ def drain_node(node: str, view: ClusterView) -> Obstacles:
 
     if node not in view.manager.maintenance:
         raise OperationFailedError(f"another command has ended the maintenance of {node}")
+    for sid, record in sorted(view.manager.services.items()):
+        if record.is_move_held and record.node == node:
+            raise _make_failure(view, sid)
     yield from _wait_for_services(view, may_run_there)
     if view.manager.nodes.get(node) in {"online", "fence"}:
         yield f"{node} is not in maintenance yet"

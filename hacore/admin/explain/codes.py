@@ -202,7 +202,7 @@ class WarningCode(StrEnum):
     SIDE_EFFECT = auto(), Subject.SERVICE, Severity.OBSTACLE
     """Something that no service owns [appeared during its start](resources.md#side-effects), so it cannot move."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service should leave its node, and the last attempt has failed."""
+    """The service should leave its node, and the last attempt has failed. After a failed stop, it waits for you."""
     MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
     """A recent move has failed and is not repeated, but may have interrupted the service."""
     MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE

@@ -20,7 +20,7 @@ from hacore.core.documents.node_reports import (
     describe_defects,
     describe_doubtful_start,
 )
-from hacore.core.documents.schema import UNREADABLE, members_of
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
 from hacore.core.manager.start_order import STOPPING_STATES, find_awaited_stops
@@ -184,7 +184,7 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
 
 def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
-    busy, failure = service.busy, view.problems.get(sid)
+    busy, failure, record = service.busy, view.problems.get(sid), view.manager.services.get(sid)
     is_kept_down = service.state == "started" and busy is not None and busy.is_paused
     is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
@@ -200,6 +200,10 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         reset = f"`hacore fencing off {service.node}` resets that node, and recovers its services"
         remedy = f"if dpkg asks a question there, answer it; if it hangs, {reset}" if busy.is_upgrade else ""
         yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
+    elif record and record.failed_stops:
+        problem = f"{sid} cannot be stopped on {service.node}, so the stop is retried: {service.last_failure}"
+        remedy = f"to recover it elsewhere, run `hacore fencing off {service.node}`"
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, remedy)
     elif failure:
         remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
         remedy = "; ".join(filter(None, remedies))
@@ -209,7 +213,9 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif (later := service.returns_to) and not service.failed_move:
         problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
         yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
-    if service.failed_move:  # it may have caused a later problem, so both are shown
+    if record and record.is_move_held:  # it may have caused a later problem, so both are shown
+        yield _describe_held_move(view, sid, record)
+    elif service.failed_move:
         remedy = f"to try now, run `hacore migrate` or `hacore relocate {sid} {service.returns_to}`"
         yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move, remedy)
     if busy and busy.is_in_progress and not is_request_open:
@@ -217,6 +223,14 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     if service.restart == "needed" and not service.conflict:
         problem = f"{sid} still runs with its old configuration"
         yield Condition(WarningCode.RESTART_NEEDED, sid, problem, f"run `hacore restart {sid}`")
+
+
+def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
+    node, target = record.node, record.failed_target
+    reason = record.move_problem or f"see `hacore history {sid}`"
+    problem = f"{sid} could not be stopped for its move to {target}, so it stays on {node} until you act: {reason}"
+    command = f"node-maintenance enable {node}" if node in view.manager.maintenance else f"relocate {sid} {target}"
+    return Condition(WarningCode.MOVE_FAILED, sid, problem, f"fix the cause, then run `hacore {command}`")
 
 
 def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Condition | None:
@@ -297,7 +311,7 @@ def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator
         remedy = f"if that hangs, `hacore fencing off {record.node}` recovers all services of {record.node}"
         yield Condition(WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy)
     is_recent = sid in view.manager.failures.get(record.failed_target, ())
-    if record.was_stopped_for_move and is_recent and not service.failed_move:
+    if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):
         reason = record.move_problem or f"see `hacore history {sid}`"
         problem = f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it: {reason}"
         yield Condition(WarningCode.MOVE_INTERRUPTED, sid, problem)

@@ -208,10 +208,10 @@ class Retries:
         )
 
     def is_start_paused(self, job: Job, record: ServiceRecord, waiting_since_s: float, now_s: float) -> bool:
-        """Whether the pause after the failed starts of the request, here and on other nodes, still lasts."""
+        """Whether the pause after the failed starts, here and on other nodes, or after the failed stops still lasts."""
         failed_starts_s = self.failed_starts_s.get(record.request_id, [])
         began_s = failed_starts_s[-1] if failed_starts_s else waiting_since_s
-        failures = len(failed_starts_s)
+        failures = len(failed_starts_s) + record.failed_stops
         if job.state == "started":
             failures += record.failed_cycles
         return now_s - began_s < start_pause_s(self._timing, failures)

@@ -308,12 +308,16 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """Nodes on which the start has failed in this cycle."""
     failed_cycles: int = 0
     """How many times the start has failed on every available node since the service last ran."""
+    failed_stops: int = 0
+    """In request_stop: how many attempts have failed."""
     failed_target: str = ""
     """The node to which the last move has failed; kept during the next attempt."""
     move_problem: str = ""
     """Why that move has failed, for operators."""
     was_stopped_for_move: bool = False
     """Whether the service may have been stopped or paused for that move, so that each further attempt is an outage."""
+    is_move_held: bool = False
+    """Whether the stop for that move has failed, so that only an operator's command tries another one."""
     cancellation: str = ""
     """In migrate: why the LRM must abort the move. Afterwards: why the failed move was aborted."""
     is_cold_move: bool = False

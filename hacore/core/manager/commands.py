@@ -189,6 +189,7 @@ def _handle(round_state: RoundState, command: Command) -> None:
         _enable_maintenance(round_state, arguments[0])
     elif verb == "disable-node-maintenance":
         round_state.status.maintenance = [node for node in round_state.status.maintenance if node != arguments[0]]
+        round_state.release_moves(arguments[0])
         round_state.invalidate_nodes()
     elif verb == "fence":
         _request_fencing(round_state, command, arguments[0])
@@ -318,6 +319,7 @@ def request_move(round_state: RoundState, sid: str, command: Command, node: str)
 def _enable_maintenance(round_state: RoundState, node: str) -> None:
     if refusal := round_state.explain_no_maintenance(node):
         raise CommandError(refusal)
+    round_state.release_moves(node)
     if node in round_state.status.maintenance:
         return
     if round_state.status.disarm is not None:

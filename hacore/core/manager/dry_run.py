@@ -302,7 +302,7 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
     better = {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
         for sid, record in status.services.items()
-        if record.state == "started" and sid in view.resources
+        if record.state == "started" and sid in view.resources and not view.is_move_held(sid)
     }
     return {sid: node for sid, node in better.items() if node in status.failures and node != status.services[sid].node}
 

@@ -183,13 +183,14 @@ def _rebalance(round_state: RoundState) -> None:
     if not round_state.settings.rebalance or round_state.has_outdated_usage():
         return
     status = round_state.status
+    held = {sid for sid, record in status.services.items() if record.is_move_held}
     imbalanced_rounds, move = rebalance(
         round_state.settings,
         status.services,
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,
         move_pending=any(command.is_move for command in round_state.pending.values()),
-        pinned={sid for sid, resource in round_state.resources.items() if not resource.rebalance},
+        pinned=held | {sid for sid, resource in round_state.resources.items() if not resource.rebalance},
     )
     status.imbalanced_rounds = imbalanced_rounds
     if move:

@@ -291,6 +291,24 @@ class RoundState:
             self.set_record(sid, replace(record, cancellation=reason))
             self.add_event("move_cancelled", sid=sid, target=record.target, reason=reason)
 
+    def is_move_held(self, sid: str) -> bool:
+        """Whether the service waits for an operator, because it or a companion could not be stopped to leave its node.
+
+        A service that is down, and would not be started there again, has nothing to lose by another attempt.
+        """
+        records = self.status.services
+        own, companions = records[sid], (records[it] for it in self.rules.companions(sid) if it in records)
+        if not any(it.is_move_held and it.node == own.node for it in companions):
+            return False
+        is_kept_down = not own.running and self.placement.checks.find_failed(sid, own.node)
+        return not (is_kept_down or own.request_id in self.lrm(own.node).not_running)
+
+    def release_moves(self, node: str) -> None:
+        """Let the master move those services of the node again whose stop has failed."""
+        for sid, record in self.status.services.items():
+            if record.node == node and record.is_move_held:
+                self.set_record(sid, replace(record, is_move_held=False, failed_target=""))
+
     def can_move_live(self, sid: str) -> bool:
         """Whether the service and its companions can all move without a new start."""
         return all(self.facts[it].can_migrate for it in self.rules.companions(sid) if it in self.facts)

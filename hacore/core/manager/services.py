@@ -148,6 +148,8 @@ class ServiceStep:
         return problem is not None and problem.is_cleanup
 
     def is_move_paused(self) -> bool:
+        if self.round_state.is_move_held(self.sid):
+            return True
         if not self.old.failed_target:
             return False
         failure, state = NodeFailure(self.old.failed_target, self.sid), self.round_state
@@ -212,6 +214,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.NODE_FOUND: lambda case: case.find_node() != "",
     table.LACKS_ROOM: ServiceStep.lacks_room,
     table.BLOCKED_REPORTED: lambda case: case.old.blocked_reported,
+    table.STOP_CHOSEN: lambda case: case.resource.state == "started",
     table.STOP_TRIED: lambda case: case.old.stop_tried,
 }
 
@@ -289,6 +292,8 @@ def _record_failed_move(case: ServiceStep) -> None:
         case.round_state.add_failure(node, case.sid)
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
         case.new.failed_nodes.append(case.old.target)
+    elif case.old.state == "relocate":  # a busy mount used to stop the healthy members of its group again and again
+        case.new.is_move_held = case.answer in {"stuck", "unknown"}
 
 
 def _record_failure(case: ServiceStep) -> None:
@@ -320,6 +325,7 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.RECORD_RUNNING: _record_running,
     table.RECORD_FAILURE: _record_failure,
     table.RECORD_FAILED_MOVE: _record_failed_move,
+    table.RECORD_FAILED_STOP: lambda case: setattr(case.new, "failed_stops", case.old.failed_stops + 1),
     table.RECORD_FAILED_CYCLE: _record_failed_cycle,
     table.CLEAR_FAILURES: _clear_failures,
     table.NEW_REQUEST_ID: _set_new_request_id,
@@ -377,13 +383,16 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
     """The new record before the row's actions: a change of state resets most fields, otherwise all are kept."""
     failed_nodes = list(old.failed_nodes)
     if changed:
+        is_move_held = old.is_move_held and row.target in {"started", "freeze"}
         return ServiceRecord(
             row.target,
             old.node,
             round_state.new_request_id(),
             failed_nodes=failed_nodes,
             failed_cycles=old.failed_cycles,
-            failed_target=old.failed_target if row.target in {"migrate", "relocate"} else "",
+            failed_target=old.failed_target if is_move_held or row.target in {"migrate", "relocate"} else "",
+            move_problem=old.move_problem if is_move_held else "",
+            is_move_held=is_move_held,
             is_cold_move=(old.state, row.target) == ("stopped", "migrate"),
             maintenance_node=old.maintenance_node,
             released_by=old.released_by,

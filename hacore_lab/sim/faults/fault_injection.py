@@ -424,7 +424,8 @@ class FaultInjector(Workload):
             operator.give_command("resume-cluster")
         for found in unowned_of(self.sim.store.read(("",))).values():
             operator.dismiss(*found.names)
-        for name in operator.status.get("maintenance", []):
+        held = {it["node"] for it in operator.status.get("services", {}).values() if it.get("is_move_held")}
+        for name in sorted({*operator.status.get("maintenance", []), *held}):
             operator.give_command(f"disable-node-maintenance {name}")
         for sid, resource in operator.resources.items():
             state = operator.service_state(sid)

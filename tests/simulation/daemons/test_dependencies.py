@@ -131,6 +131,19 @@ def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None])
     assert [action for action in chain.actions if action in STARTS] == STARTS
 
 
+@pytest.mark.thorough
+def test_failed_stop_of_a_dependent_is_retried_after_growing_pauses() -> None:
+    chain = Chain()
+    chain.sim.services.stuck.add(WEB)
+    chain.crash()
+    chain.sim.run(80)
+    assert 3 <= chain.actions.count("stop web") <= 7
+    assert chain.list_warnings(WEB) == [WarningCode.STOPS_WITH_REQUIRED, WarningCode.SERVICE_PROBLEM]
+    chain.sim.services.stuck.clear()
+    chain.await_restart()
+    assert chain.list_warnings(WEB) == []
+
+
 def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
     chain = Chain()
     chain.sim.services.unresponsive.add(DB)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
 from hacore.admin.api.control import plan_command
+from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
@@ -147,6 +149,68 @@ def test_failed_stop_is_not_repeated_soon_and_is_no_exit(sid: str) -> None:
     assert cluster.read_view().services[sid].exits == 0
 
 
+def fail_stop(cause: Callable[[MovingCluster], None], *companions: str) -> MovingCluster:
+    """Return a cluster in which the stop for a move of APP has failed once. The next stop would succeed."""
+    cluster = MovingCluster(APP)
+    cluster.add(*companions)
+    cluster.sim.services.stuck.add(APP)
+    cause(cluster)
+    cluster.wait_until(60, lambda: "failed_target" in cluster.operator.status["services"][APP])
+    cluster.sim.services.stuck.clear()
+    cluster.wait_for(APP, "n1")
+    return cluster
+
+
+def drain(cluster: MovingCluster) -> None:
+    cluster.operator.give_command(DRAIN)
+
+
+def prefer_n2(cluster: MovingCluster) -> None:
+    cluster.sim.write(RULES, dump({"home": NodeAffinity([APP], {"n2": 1})}))
+
+
+def prefer_n2_together(cluster: MovingCluster) -> None:
+    rules = {"home": NodeAffinity([APP], {"n2": 1}), "pair": ResourceAffinity([APP, DB], "positive")}
+    cluster.sim.write(RULES, dump(rules))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("cause", "command"), [(drain, DRAIN), (drain, f"relocate {APP} n2"), (prefer_n2, f"relocate {APP} n2")]
+)
+def test_move_whose_stop_has_failed_waits_for_the_operator(
+    cause: Callable[[MovingCluster], None], command: str
+) -> None:
+    cluster = fail_stop(cause)
+    cluster.assert_left_alone(APP, 2 * cluster.sim.timing.failback_delay_s)
+    assert f"{APP} could not be stopped for its move to n2" in cluster.describe_waits()
+    cluster.operator.give_command(command)
+    cluster.wait_until(SOON_S, lambda: cluster.operator.find_nodes(APP) == ["n2"] and not cluster.describe_waits())
+
+
+@pytest.mark.thorough
+def test_freeze_does_not_repeat_a_drain_whose_stop_has_failed() -> None:
+    cluster = fail_stop(prefer_n2)
+    cluster.give("disarm-ha freeze")
+    cluster.give("arm-ha")
+    cluster.wait_for(APP, "n1")
+    cluster.assert_left_alone(APP, 2 * cluster.sim.timing.failback_delay_s)
+
+
+@pytest.mark.thorough
+def test_companion_stays_with_a_service_whose_stop_has_failed() -> None:
+    cluster = fail_stop(prefer_n2_together, DB)
+    cluster.wait_for(DB, "n1")
+    cluster.assert_left_alone(DB, 2 * cluster.sim.timing.failback_delay_s)
+
+
+def test_end_of_the_maintenance_ends_the_wait_for_the_operator() -> None:
+    cluster = fail_stop(drain)
+    assert check_goal(partial(drain_node, "n1"), cluster.read_view()).done is False
+    cluster.give("disable-node-maintenance n1")
+    assert not cluster.describe_waits()
+
+
 def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
@@ -158,10 +222,6 @@ def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> N
 # ------------------------------------------------------------------------------------------ what an LRM would refuse
 
 
-def prefer_n2(cluster: MovingCluster) -> None:
-    cluster.sim.write(RULES, dump({"home": NodeAffinity([APP], {"n2": 1})}))
-
-
 def rebalance(cluster: MovingCluster) -> None:
     cluster.operator.configure(DB, Resource("n1", rebalance=False))
     nodes = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.sim.nodes}
@@ -169,7 +229,12 @@ def rebalance(cluster: MovingCluster) -> None:
     cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True})
 
 
-@pytest.mark.parametrize("cause", [prefer_n2, rebalance, lambda cluster: cluster.operator.give_command(DRAIN)])
+@pytest.mark.thorough
+def test_rebalancing_does_not_repeat_a_failed_stop() -> None:
+    fail_stop(rebalance).assert_left_alone(APP, 120)
+
+
+@pytest.mark.parametrize("cause", [prefer_n2, rebalance, drain])
 def test_optional_move_waits_for_the_image(cause: Callable[[MovingCluster], None]) -> None:
     cluster = MovingCluster(APP)
     cluster.report(APP, NO_IMAGE, "n2", "n3")

@@ -54,18 +54,17 @@ class ObservedCluster(SimulatedCluster):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("sid", "kind"), [("vm:1", Migrate), ("ct:1", Stop)])
-def test_drain_backs_off_and_succeeds_later(sid: str, kind: type) -> None:
+def test_live_drain_backs_off_and_succeeds_later() -> None:
+    sid = "vm:1"
     cluster = ObservedCluster(sid)
     cluster.sim.services.stuck.add(sid)
     cluster.operator.give_command("enable-node-maintenance n1")
     cluster.sim.run(200)
-    cluster.assert_backed_off(kind, sid)
-    assert kind is Stop or cluster.list_nodes(kind, sid)[:2] == ["n2", "n3"]
+    cluster.assert_backed_off(Migrate, sid)
+    assert cluster.list_nodes(Migrate, sid)[:2] == ["n2", "n3"]
     cluster.wait_until(10, lambda: f"{sid} could not be moved to n" in cluster.find_warning(WarningCode.MOVE_FAILED))
     cluster.sim.services.stuck.clear()
-    pause_s = cluster.sim.timing.failback_wait_s(3) if kind is Stop else 70
-    cluster.wait_until(pause_s, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
+    cluster.wait_until(70, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
     assert not cluster.find_warning(WarningCode.MOVE_FAILED)
 
 

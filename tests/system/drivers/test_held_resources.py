@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,9 +15,11 @@ import pytest
 
 from hacore.core.operations.driver import ServiceError
 from hacore.services import ocf
-from hacore.services.held_resources import MountCheck
+from hacore.services.footprint import find_held
+from hacore.services.held_resources import MountCheck, explain_failed_unmount
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
+from tests.support.file_server import mount_file_server
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.support.systemd_machine import DRIVER
@@ -231,6 +234,39 @@ def check_holder_is_named(machine: MountMachine, config: dict[str, Any], holder:
         process.communicate()
     machine.call("stop", config, None)
     assert machine.call("probe", config) is False
+
+
+@needs_mount_agent
+@pytest.mark.parametrize("use", ["cd /run/mnt", "exec 3> /run/mnt/file", "cp /bin/sleep /run/mnt; PATH=/run/mnt"])
+def test_failed_unmount_names_the_process(machine: MountMachine, disk: str, use: str) -> None:
+    config = file_system(disk, "ext4") | {"stop_timeout_s": 4}
+    config["parameters"]["force_unmount"] = "false"
+    machine.call("start", config)
+    scanner = machine.hold("sh", "-c", f"{use}; echo; exec sleep 1000")
+    try:
+        cause = rf"cannot unmount /run/mnt, which is in use by process {scanner.pid} \(sleep\)"
+        with pytest.raises(ServiceError, match=cause):
+            machine.call("stop", config, None)
+    finally:
+        scanner.kill()
+        scanner.communicate()
+    machine.call("stop", config, None)
+
+
+@needs("/dev/fuse")
+@in_own_namespaces
+def test_user_of_a_mount_is_named_while_its_server_does_not_answer(tmp_path: Path) -> None:
+    share = tmp_path / "share"
+    server = mount_file_server(share)
+    with (share / "file").open("rb") as file:
+        scanner = subprocess.Popen(["sleep", "1000"], stdin=file)
+    server.send_signal(signal.SIGSTOP)
+    try:
+        users = f"which is in use by process {scanner.pid} (sleep)"
+        assert explain_failed_unmount({"device": "nas:/share", "directory": f"{share}/"}).endswith(users)
+        assert users in str(find_held([f"mount:{share}"]))
+    finally:
+        server.send_signal(signal.SIGCONT)
 
 
 @needs_mount_agent

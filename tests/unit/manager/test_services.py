@@ -106,7 +106,7 @@ def move_cases(state: str) -> list[ServiceCase]:
     kept = {"maintenance_node": "n1", "failed_nodes": ["n3"]}
     stayed = {"node": "n1", "failed_nodes": ["n3"]}
     failed = {} if state == "request_start_balance" else {"failed_target": "n2"}
-    interrupted = {"was_stopped_for_move": True} if state == "relocate" else {}
+    interrupted = {"was_stopped_for_move": True, "is_move_held": True} if state == "relocate" else {}
     moving = {"target": "n2"} if state == "migrate" else {}
     arrived = record("new", arrived=True) if state == "migrate" else record("started")
     stopped = (
@@ -395,6 +395,12 @@ CASES = [
         record("error", node="n1", stop_tried=True),
         lrm_result="stuck",
         requested_state="disabled",
+    ),
+    ServiceCase(
+        "service.request_stop.retry",
+        record("request_stop", failed_stops=1),
+        record("request_stop", node="n1", failed_stops=2),
+        lrm_result="stuck",
     ),
     ServiceCase(
         "service.request_stop.failed",

@@ -36,11 +36,13 @@ transaction by the row ``crm.master.write``.
    to recover it. Before a reboot, the LRM stops its services and then answers the requests of their frozen records. A
    service that was stopped in this way runs nowhere, and stays so until it is thawed. Any other frozen service waits
    until the node is verified to be off, by its devices or by an operator.
-8. If a disabled service cannot be stopped, hacore tries again only after another state was requested in the meantime:
-   on a healthy node no service leaves ``error`` by itself.
+8. A stop that hacore has chosen itself, as for a dependency, is retried after growing pauses. A stop that an operator
+   has requested ends in ``error``, and on a healthy node no service leaves that state by itself. If a disabled service
+   cannot be stopped, hacore tries again only after another state was requested in the meantime.
 9. A start that fails is never given up. Each LRM makes several attempts, then the next node is tried. When every
    available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle. After a failed
-   move the master pauses, because the service runs on and must be monitored meanwhile.
+   move the master pauses, because the service runs on and must be monitored meanwhile. If the stop for a move
+   has failed, only an operator ends that pause, because each attempt would interrupt the service.
 10. Some services are registered with one node outside hacore, such as a guest with its configuration file. An LRM takes
     a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
     Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
@@ -153,7 +155,10 @@ BETTER_NODE_FOUND = Fact(
     "BETTER_NODE_FOUND", FactSource.READ, "Placement now chooses another node than the service's own."
 )
 MOVE_PAUSED = Fact(
-    "MOVE_PAUSED", FactSource.READ, "The last move has failed, and the pause after it, which grows, has not ended."
+    "MOVE_PAUSED",
+    FactSource.READ,
+    "The last move has failed, and the pause after it, which grows, has not ended. After a failed stop of the service "
+    "or a companion, the pause lasts until an operator acts.",
 )
 LIVE_MIGRATABLE = Fact("LIVE_MIGRATABLE", FactSource.READ, "The service's type can move while it runs.")
 STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is stop.")
@@ -188,6 +193,9 @@ BLOCKED_REPORTED = Fact(
     "BLOCKED_REPORTED",
     FactSource.READ,
     "The record notes that an obstacle to the start was reported.",
+)
+STOP_CHOSEN = Fact(
+    "STOP_CHOSEN", FactSource.READ, "The configured state is started, so no operator wants the service to stay stopped."
 )
 STOP_TRIED = Fact(
     "STOP_TRIED", FactSource.READ, "The record notes that the service was disabled, but could not be stopped."
@@ -225,6 +233,9 @@ RECORD_RUNNING = Action(
 RECORD_FAILURE = Action("RECORD_FAILURE", Scope.LOCAL, "The node is added to the record's failed nodes.")
 RECORD_FAILED_MOVE = Action(
     "RECORD_FAILED_MOVE", Scope.LOCAL, "The record notes the target and the reason, and placement avoids that node."
+)
+RECORD_FAILED_STOP = Action(
+    "RECORD_FAILED_STOP", Scope.LOCAL, "The record counts a failed stop, so the LRM pauses longer before the next one."
 )
 RECORD_FAILED_CYCLE = Action(
     "RECORD_FAILED_CYCLE",
@@ -492,6 +503,14 @@ STOP_ROWS = (
         "error",
         do=(RECORD_STOP_TRIED,),
         why="otherwise error and request_stop would alternate without end",
+    ),
+    Row(
+        "service.request_stop.retry",
+        "request_stop",
+        ANSWERED & STOP_CHOSEN,
+        "request_stop",
+        do=(RECORD_FAILED_STOP, NEW_REQUEST_ID),
+        why="in error, a short fault would keep the service down until an operator acts",
     ),
     Row("service.request_stop.failed", "request_stop", ANSWERED, "error"),
     Row("service.request_stop.lost", "request_stop", NODE_LOST, "fence"),
