@@ -39,14 +39,14 @@ class _Record(msgspec.Struct):
 class StartedConfigs(StartRecords):
     """The records of one node, one file per service. A service has at most one worker, so no file needs a lock."""
 
-    def __init__(self, home: Path) -> None:
-        self.home = home
+    def __init__(self, home: Path, suffix: str = ".started") -> None:
+        self.home, self._suffix = home, suffix
         self._unsaved: dict[str, Config | None] = {}
         """The changes that the disk has rejected. They count until this process ends."""
 
     def path(self, sid: str) -> Path:
         """Return the file that has the record of this service."""
-        return service_file(self.home, sid, ".started")
+        return service_file(self.home, sid, self._suffix)
 
     def locate(self, sid: str) -> str:
         return str(self.path(sid))
@@ -55,17 +55,11 @@ class StartedConfigs(StartRecords):
         return sid not in self._unsaved
 
     def list_sids(self) -> list[str]:
-        return [*self._unsaved, *(unquote(path.stem) for path in self.path("").parent.glob("*.started"))]
+        return [*self._unsaved, *(unquote(path.stem) for path in self.path("").parent.glob(f"*{self._suffix}"))]
 
     def list_started(self) -> tuple[str, ...]:
         """Return the services that have a record of this boot, or one that cannot be read."""
-
-        def is_started(sid: str) -> bool:
-            with suppress(ServiceError):
-                return self.read(sid) is not None
-            return True
-
-        return tuple(filter(is_started, sorted({*self.list_sids()})))
+        return tuple(filter(self.has, sorted({*self.list_sids()})))
 
     def read(self, sid: str) -> Config | None:
         with suppress(KeyError):
@@ -208,6 +202,7 @@ class LocalHost(ServiceHost):
     def __init__(self, home: Path, node: str) -> None:
         self.home, self.node = home.resolve(), node
         self.started, self.side_effects = StartedConfigs(self.home), LocalSideEffects(self.home)
+        self.unflushed = StartedConfigs(self.home, ".flush")
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         return registry.list_parts(sid, config)
@@ -223,8 +218,10 @@ class LocalHost(ServiceHost):
             return list_server_ports()
         return ()
 
-    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
-        return observe_storage(sid, server_ports, is_urgent=is_urgent) or [PendingWrites("")]
+    def observe_storage(
+        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+    ) -> Observations:
+        return observe_storage(sid, server_ports, is_urgent=is_urgent, skips_flush=skips_flush) or [PendingWrites("")]
 
     def observe_packages(self, sid: str) -> PackageActivity | None:
         with suppress(OSError):  # the machine has no dpkg, or this user may not open its locks

@@ -42,20 +42,20 @@ _ANSWERS = tuple(
 
 
 def observe_storage(
-    sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False
+    sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
 ) -> list[PendingWrites | Unknown]:
     """Return the writes that are still pending on this node after up to TIMEOUT_S. Call it after the service's end.
 
     ``server_ports`` have listened before the stop. With ``is_urgent``, closed connections get no time to deliver
-    their data.
+    their data. With ``skips_flush``, no request is sent to disks and file servers.
     """
     try:
-        return [*find_pending_writes(_pass_barriers(sid, server_ports, is_urgent=is_urgent))]
+        return [*find_pending_writes(_pass_barriers(sid, server_ports, is_urgent=is_urgent, skips_flush=skips_flush))]
     except (OSError, ServiceError) as problem:
         return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again, {RESET_ADVICE}")]
 
 
-def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) -> Barriers:
+def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool, skips_flush: bool) -> Barriers:
     """Wait for rings, disks, file systems and connections, and return what is still pending."""
     # The order follows a write: a ring holds files and sockets open, and a disk may write to either of them.
     until_s = now_s() + TIMEOUT_S
@@ -63,7 +63,7 @@ def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool) 
     disks = list_raw_disks(mounts)
     can_see_rings = shared_storage.can_see_rings()
     have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
-    silent = [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
+    silent = [] if skips_flush else [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
     writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())
     drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())
     unsent_to = _end_connections(server_ports, drain_s, timeout_s)

@@ -114,6 +114,10 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """By node: the start records of its services."""
     started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
     """By node: the start records of parts, each with its group."""
+    unflushed: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
+    """By node: the records of services that were stopped without a flush."""
+    cached_writes: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    """By node: the services whose writes are still in its cache after such a stop, until the node's next flush."""
     down_parts: dict[tuple[str, str], set[str]] = {}
     """By node and running service: the parts that do not run."""
     empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -201,6 +205,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
         for sid in self.running[node].copy():
             self._set_running_parts(node, sid, ())
         self.started[node].clear()
+        self.unflushed[node].clear()
+        self.cached_writes[node].clear()
         self.upgrades -= {upgrade for upgrade in self.upgrades if upgrade[0] == node}
         self.started_parts[node].clear()
         self.empty_wrappers[node].clear()

@@ -160,6 +160,8 @@ class Node(Struct, eq=False):
     """The nodes that this node's messages do not reach."""
     pending_writes: set[str] = set()
     """Killed services whose writes the kernel has yet to deliver."""
+    has_hanging_mount: bool = False
+    """A file server does not answer, so each flush fails."""
     survivors: set[str] = set()
     """Killed services that still run, where no probe finds them."""
     reset_reasons: tuple[str, ...] = ()

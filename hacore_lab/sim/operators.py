@@ -170,6 +170,7 @@ class Operator:
     def _move_manually(self, sid: str, resource: Resource, node: str) -> None:
         """Configure the service on another node, where it must be started again: a manual move stops it first."""
         self.cluster.services.running[resource.node].discard(sid)
+        self.cluster.services.cached_writes[resource.node].discard(sid)
         resource.node = node
 
     # ---------------------------------------------------------------------------------------------------- queries

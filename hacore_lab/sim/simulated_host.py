@@ -439,8 +439,8 @@ class CopyDriver(SimulatedDriver):
 
 
 class _Records(StartRecords):
-    def __init__(self, sim: SimulatorControl, node: str) -> None:
-        self._configs, self._parts = sim.services.started[node], sim.services.started_parts[node]
+    def __init__(self, configs: dict[str, Config], parts: set[tuple[str, str]]) -> None:
+        self._configs, self._parts = configs, parts
 
     def read(self, sid: str) -> Config | None:
         return self._configs.get(sid)
@@ -479,7 +479,8 @@ class SimulatedHost(ServiceHost):
         self._sim, self._node, self._driver = sim, node, driver(sim, node)
         self._replicas = replicas
         self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
-        self.started, self.side_effects = _Records(sim, node.name), node.side_effects
+        self.started = _Records(sim.services.started[node.name], sim.services.started_parts[node.name])
+        self.unflushed, self.side_effects = _Records(sim.services.unflushed[node.name], set()), node.side_effects
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
         if (parts := list_parts(sid)) == (sid,):
@@ -492,10 +493,19 @@ class SimulatedHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return self._guests if sid.startswith("guest:") else self._driver
 
-    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+    def observe_storage(
+        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+    ) -> Observations:
+        silent, cached = [], self._sim.services.cached_writes[self._node.name]
+        if skips_flush:
+            cached.add(sid)
+        elif self._node.has_hanging_mount:
+            silent.append("/mnt/backup")
+        else:
+            cached.clear()
         # The barriers after a kill miss each write, as real ones may. So only the choice of a reset protects the data.
         is_held = sid in self._node.pending_writes and not is_urgent
-        barriers = Barriers((), is_held, can_see_rings=True, silent_storage=(), writing_disks=(), unsent_to=())
+        barriers = Barriers((), is_held, can_see_rings=True, silent_storage=silent, writing_disks=(), unsent_to=())
         return find_pending_writes(barriers) or [PendingWrites("")]
 
     def observe_packages(self, sid: str) -> PackageActivity | None:

@@ -95,7 +95,8 @@ class SafetyChecker:
         others = [other for other in self.sim.nodes.values() if other is not node]
         if owners := [other.name for other in others if sid in other.running or other.has_remains(sid)]:
             self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
-        if writers := [other.name for other in others if sid in other.pending_writes]:
+        cached = self.sim.services.cached_writes
+        if writers := [other.name for other in others if sid in other.pending_writes | cached[other.name]]:
             self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
         for other in self.sim.nodes.values():
             for user in sorted(other.running - {sid}):

@@ -226,6 +226,8 @@ REQUEST_OF_ACTION = {
     "START_SERVICE": "Start",
     "RESTART_MEMBERS": "RestartMembers",
     "STOP_SERVICE": "Stop",
+    "STOP_FOR_RESTART": "Stop",
+    "FLUSH_WRITES": "Flush",
     "MOVE_SERVICE": "Migrate",
     "SEND_DATA": "Migrate",
     "ABORT_OPERATION": "AbortOperation",

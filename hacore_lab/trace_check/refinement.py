@@ -327,6 +327,8 @@ class _SpecTraceBuilder:
             "worker.begin.restart",
             "worker.begin.repair",
             "worker.begin.clean_up",
+            "worker.begin.clean_up_to_move",
+            "worker.begin.flush",
             "worker.starting.undo",
         }:
             raise OutsideSpecError(f"{line.row} ({line.place})")

@@ -428,6 +428,8 @@ DEFAULT_CONFIGS = (
         new_rows=(
             "worker.begin.repair",
             "worker.begin.clean_up",
+            "worker.begin.clean_up_to_move",
+            "worker.begin.flush",
             "worker.starting.undo",
             *(
                 row.id

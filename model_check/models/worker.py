@@ -2,7 +2,7 @@
 
 With the event ``service_breaks``, any probe may answer *broken*, whether or not anything of the service is left, and
 any stop may be reported as failed. Only *stopped* and a stop that succeeded are reliable. A group runs if any member
-does.
+does. Any probe may also find a flush due. The writes that wait for a flush are not modelled; the simulator has them.
 
 With the event ``service_locked``, any probe may find the service busy, or its data local. Locks and data are not
 modelled. A worker behaves for an urgent move as for one that is not locked, and for a recovered stop as for a start.
@@ -62,6 +62,7 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.CRASH_LOOPING: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),
             protocol.RUNNING: running,
             protocol.BROKEN: lambda c, n, s: unknown_if(may_break),
+            protocol.UNFLUSHED: lambda c, n, s: unknown_if(may_break),
             protocol.REPAIRABLE: lambda c, n, s: unknown_if(may_break & c.runs[n, s]),
             protocol.BUSY: lambda c, n, s: unknown_if(may_be_locked),
             protocol.OPERATION_RUNS: lambda c, n, s: unknown_if(may_be_locked),
@@ -99,6 +100,7 @@ def build_effects(config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
         protocol.START_SERVICE: [ActionOutcome("", start), *failures["start"]],
         protocol.RESTART_MEMBERS: [ActionOutcome("", start)],
         protocol.STOP_SERVICE: [ActionOutcome("", stop), *failures["stop"]],
+        protocol.STOP_FOR_RESTART: [ActionOutcome("", stop), *failures["stop"]],
         protocol.MOVE_SERVICE: [ActionOutcome("", move), *failures["stop"]],
     }
 

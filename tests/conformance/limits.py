@@ -94,7 +94,7 @@ OPEN_FACTS = {
     "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
-        service.CLEANUP_FAILED""",
+        worker.UNFLUSHED service.CLEANUP_FAILED""",
     "The note only prevents a repetition.": "service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED",
     "The proof assumes that a new service runs on no other node.": "service.RUNS_NOWHERE_ELSE service.FOUND_ELSEWHERE",
 }

@@ -84,6 +84,12 @@ def relocate_service(cluster: ComparedCluster) -> None:
     cluster.await_event("service_started")
 
 
+def move_after_failed_restart(cluster: ComparedCluster) -> None:
+    cluster.sim.services.missing_images.add(("n1", SID))
+    cluster.sim.services.crash("n1", SID, SID)
+    cluster.await_event("service_started")
+
+
 def balance_start(cluster: ComparedCluster) -> None:
     cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
     cluster.sim.run(3)
@@ -273,6 +279,7 @@ SCENARIOS = (
     extend_lease,
     update_lrm,
     relocate_service,
+    move_after_failed_restart,
     balance_start,
     migrate_to_unguarded_node,
     shut_down_target,

@@ -74,7 +74,7 @@ UNREACHABLE_ROWS = {
     "as in Proxmox VE HA, a live move does not wait for the LRM of its target": ("worker.begin.no_target",),
     "a start has no other outcome": ("service.started.error",),
     "as in Proxmox VE HA, no probe finds a service broken": (
-        *("worker.begin.repair", "worker.begin.clean_up", "worker.starting.undo"),
+        *("worker.begin.repair", "worker.begin.clean_up", "worker.begin.clean_up_to_move", "worker.starting.undo"),
         *(row.id for row in PVE_TABLES["worker"].rows if row.state in {"repairing", "cleaning", "undoing"}),
     ),
     "as in Proxmox VE HA, no probe finds a lock or local data": (

@@ -10,6 +10,7 @@ from hacore.core.protocol.requests import (
     AbortOperation,
     CanMigrate,
     EmitEvent,
+    Flush,
     Job,
     Migrate,
     Observation,
@@ -144,6 +145,7 @@ class Worker(StateMachine):
         protocol.RECOVERED: lambda worker: worker.job.is_recovered,
         protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
         protocol.PINNED: lambda worker: worker.job.target != "" and worker.observation.is_pinned,
+        protocol.UNFLUSHED: lambda worker: worker.observation.is_unflushed,
         protocol.STOP_DONE: lambda worker: worker.stopped,
         protocol.MOVE_DONE: lambda worker: worker.moved_away,
     }
@@ -154,14 +156,19 @@ class Worker(StateMachine):
         yield from ask(Start(self.job.sid, self.job.config))
         self.started = True
 
-    @performs(protocol.STOP_SERVICE)
-    def _stop(self) -> RequestGenerator[None]:
+    @performs(protocol.STOP_SERVICE, protocol.STOP_FOR_RESTART)
+    def _stop(self, action: Action) -> RequestGenerator[None]:
         if self.state == "stopping":
             timeout = {} if self.job.timeout_s is None else {"timeout": self.job.timeout_s}
             yield from ask(EmitEvent("service_stopping", {"sid": self.job.sid, **timeout}))
         else:
             yield from self._report_failed_member()
-        self.stopped = yield from ask(Stop(self.job.sid, self.job.config, self.job.timeout_s))
+        is_for_restart = action == protocol.STOP_FOR_RESTART
+        self.stopped = yield from ask(Stop(self.job.sid, self.job.config, self.job.timeout_s, is_for_restart))
+
+    @performs(protocol.FLUSH_WRITES)
+    def _flush(self) -> RequestGenerator[None]:
+        self.stopped = yield from ask(Flush(self.job.sid))
 
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 
 from hacore.core.evidence.observations import Observations, PackageActivity
-from hacore.core.operations.driver import Config, Part, ServiceDriver
+from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.protocol.requests import EmitEvent, Job
 
@@ -26,6 +26,12 @@ class StartRecords(ABC):
     @abstractmethod
     def read(self, sid: str) -> Config | None:
         """Return the recorded configuration; None if there is none of this boot. Raises :class:`ServiceError`."""
+
+    def has(self, sid: str) -> bool:
+        """Whether the service has a record of this boot, or one that cannot be read."""
+        with suppress(ServiceError):
+            return self.read(sid) is not None
+        return True
 
     @abstractmethod
     def write(self, sid: str, config: Config) -> None:
@@ -64,6 +70,8 @@ class ServiceHost(ABC):
     """A node, as far as operations on its services depend on it."""
 
     started: StartRecords
+    unflushed: StartRecords
+    """The records of instances that have ended without a flush: see :mod:`hacore.core.operations.write_barrier`."""
     side_effects: SideEffectHost
 
     @abstractmethod
@@ -79,11 +87,14 @@ class ServiceHost(ABC):
         """Return the driver of a service that is no group. Raises :class:`ServiceError`."""
 
     @abstractmethod
-    def observe_storage(self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False) -> Observations:
+    def observe_storage(
+        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+    ) -> Observations:
         """Wait for the writes that a stopped service may have left; return those that may still be pending.
 
         ``server_ports`` is the result of :meth:`list_server_ports` before the stop.
         With ``is_urgent``, data that can be discarded gets no time to be delivered.
+        With ``skips_flush``, no request is sent to disks and file servers.
         """
 
     @abstractmethod

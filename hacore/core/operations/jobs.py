@@ -29,12 +29,14 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.group_repair import GroupRepair
 from hacore.core.operations.host import ServiceHost
-from hacore.core.operations.service import Service, find_own_check, is_upgrading, require_end
+from hacore.core.operations.service import Service, find_own_check, is_upgrading
+from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
 from hacore.core.protocol.requests import (
     PACKAGE_UPGRADE,
     WHOLE,
     AbortOperation,
     Busy,
+    Flush,
     Job,
     Migrate,
     Observation,
@@ -97,6 +99,7 @@ class JobOperations:
             found = self._assess(job, job.config, found)
         appeared = tuple(sorted({name for names in self._side_effects for name in names}))
         found = replace(found, side_effects=appeared if self._side_effects else None)
+        found = replace(found, is_unflushed=self._host.unflushed.has(self._sid))
         if not job.target:
             return found
         # The master may have decided the move before the side effect was published.
@@ -117,7 +120,9 @@ class JobOperations:
         if outcome.code not in {"success", "failed", "down"} or self._host.started.read(self._sid) is not None:
             return outcome
         with self._host.take_turn(self._job):
-            return replace(outcome, holder=next((it.holder for it in self._read_registrations() if it.holder), ""))
+            holder = next((it.holder for it in self._read_registrations() if it.holder), "")
+        # The master assigns the service to its holder, so that is a way off this node, too.
+        return replace(outcome, holder=holder) if holder and self.flush(Flush(self._sid)) else outcome
 
     def _read_registrations(self) -> list[NodeTies]:
         parts = self._open(self._job.config).select(Registered)
@@ -304,7 +309,7 @@ class JobOperations:
         self._try(restart)
 
     def stop(self, request: Stop) -> bool:
-        """Stop the service, and return whether all of it has ended, including its writes to shared storage."""
+        """Stop the service, and return whether all of it has ended, and the barrier for its writes is passed."""
 
         def stop() -> None:
             config = with_timeouts_of(request.config, self._read_record())
@@ -316,14 +321,21 @@ class JobOperations:
             # The instance of a changed configuration may have been started by hand.
             if request.config not in ({}, config) and self._is_found(request.config):
                 self._open(request.config).stop(request.timeout_s)
-            if self._job.shared_storage:
-                require_end(self._sid, self._host.observe_storage(self._sid, ports))
+            if request.is_for_restart:
+                pass_restart_barrier(self._host, self._job, config, ports)
+            else:
+                pass_full_barrier(self._host, self._job, ports)
             self._host.started.remove(self._sid)
             self._health.forget(self._sid)
 
         self._health.prepare_stop(self._sid)
         self._has_stopped = self._try(stop, is_requested=self._job.state in {"relocate", "request_stop"})
         return self._has_stopped
+
+    def flush(self, _: Flush) -> bool:
+        """See :class:`Flush`."""
+        is_due = self._host.unflushed.has(self._sid)
+        return not is_due or self._try(lambda: pass_full_barrier(self._host, self._job), is_requested=True)
 
     def _is_found(self, config: Config) -> bool:
         """Whether any part of the service is found. If that is unknown, the worker's next probe decides."""
@@ -344,6 +356,8 @@ class JobOperations:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
         config = with_timeouts_of(request.config, self._read_record())
         if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
+            return False
+        if not self.flush(Flush(self._sid)):  # an earlier instance may have left writes
             return False
         try:
             has_moved = driver.migrate(self._sid, config, request.target)

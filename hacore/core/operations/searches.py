@@ -14,15 +14,17 @@ from contextlib import suppress
 
 from hacore.core.evidence.verdicts import YES, Context, judge
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, possible_configs
-from hacore.core.operations.host import ServiceHost
-from hacore.core.operations.service import Service, collect, list_probed_names, require_end
+from hacore.core.operations.host import ServiceHost, StartRecords
+from hacore.core.operations.service import Service, collect, list_probed_names
+from hacore.core.operations.write_barrier import pass_full_barrier
 from hacore.core.protocol.requests import Job
 
 
 def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
     """Whether a new service runs on this node, or another service that runs or starts here uses what it uses.
 
-    ``working`` are the jobs of the node's workers. Changes nothing. Raises :class:`ServiceError` if that is unknown.
+    ``working`` are the jobs of the node's workers. Raises :class:`ServiceError` if the answer is unknown, or if an
+    instance has ended here, and its writes could reach the storage after a start on another node.
     """
     uses = set(host.list_exclusive_uses(job.sid, job.config))
 
@@ -32,19 +34,27 @@ def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
     starting = (other for other in working if other.state in {"started", "watch"})  # a check may restart parts
     if any(overlaps(other.sid, other.config) for other in starting):
         return True
+
+    def list_overlapping(records: StartRecords) -> list[tuple[str, Config]]:
+        others = _read_other_records(records, job.sid) if uses != {job.sid} else {}
+        return [other for other in others.items() if overlaps(*other)]
+
     # The other service may have been removed, or be a group that has lost a part. The job's own probe may miss it.
-    others = _read_other_records(host, job.sid) if uses != {job.sid} else {}
-    candidates = [(sid, config) for sid, config in others.items() if overlaps(sid, config)]
-    return any(_is_found(host, *other) for other in candidates) or _is_found(host, job.sid, job.config, job.holds)
+    candidates = list_overlapping(host.started)
+    if any(_is_found(host, *other) for other in candidates) or _is_found(host, job.sid, job.config, job.holds):
+        return True
+    if not job.here and any(it.has(job.sid) or list_overlapping(it) for it in (host.started, host.unflushed)):
+        pass_full_barrier(host, job)
+    return False
 
 
-def _read_other_records(host: ServiceHost, own_sid: str) -> dict[str, Config]:
-    records = {}
-    for sid in host.started.list_sids():
+def _read_other_records(records: StartRecords, own_sid: str) -> dict[str, Config]:
+    configs = {}
+    for sid in records.list_sids():
         with suppress(ServiceError):  # one damaged record must not prevent all new services
-            if sid != own_sid and (config := host.started.read(sid)) is not None:
-                records[sid] = config
-    return records
+            if sid != own_sid and (config := records.read(sid)) is not None:
+                configs[sid] = config
+    return configs
 
 
 def _is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] = ()) -> bool:
@@ -89,8 +99,7 @@ class CopySearch:
             self._found[job.sid].discard(part.sid)
             if self._is_copy(job, part, own):
                 raise ServiceError(f"{part.sid}: it still runs after its stop")
-        if job.shared_storage:
-            require_end(job.sid, self.host.observe_storage(job.sid, ports))
+        pass_full_barrier(self.host, job, ports)
 
     def _is_copy(self, job: Job, part: Part, own: Sequence[Job]) -> bool:
         found = self._found[job.sid]

@@ -557,6 +557,8 @@ class Observation:
     """Only for a move: whether the service has data that no other node can reach."""
     is_pinned: bool = False
     """Only for a move: whether it has such data that cannot be moved, or a side effect that no service owns."""
+    is_unflushed: bool = False
+    """Whether a stop for a restart may have left writes, so that the service must not leave the node yet."""
     side_effects: tuple[str, ...] | None = None
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
     next_member: str = ""
@@ -601,6 +603,15 @@ class Stop(Request[bool]):
     sid: str
     config: Mapping[str, JSON]
     timeout_s: float | None
+    is_for_restart: bool = False
+    """Whether the flush of disks and file servers is left out: see :attr:`Observation.is_unflushed`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Flush(Request[bool]):
+    """Wait for the writes that stops for a restart have left. Answers whether none is pending any more."""
+
+    sid: str
 
 
 @dataclass(frozen=True, slots=True)

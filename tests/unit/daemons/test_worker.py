@@ -14,6 +14,7 @@ from hacore.core.protocol.requests import (
     Busy,
     CanMigrate,
     EmitEvent,
+    Flush,
     Job,
     Migrate,
     Observation,
@@ -57,12 +58,13 @@ class FakeService:
     """An operation locks the service just before its start or stop."""
     has_local_data: bool = False
     is_pinned: bool = False
+    is_unflushed: bool = False
 
     def observe(self) -> Observation:
         busy = Busy(PACKAGE_UPGRADE if self.upgrading else "backup", not self.abandoned) if self.locked else None
         state: Any = "broken" if self.broken else "running" if self.runs else "stopped"
         member = "proc:db" if self.broken and self.repairable else ""
-        found = Observation(state, member, bool(member), busy=busy)
+        found = Observation(state, member, bool(member), busy=busy, is_unflushed=self.is_unflushed)
         return replace(found, has_local_data=self.has_local_data, is_pinned=self.is_pinned)
 
     def answer(self, request: Request[Any]) -> Any:
@@ -76,6 +78,8 @@ class FakeService:
             case Stop():
                 if self.stops or self.vanishes:
                     self.runs = self.broken = False
+                return self.stops
+            case Flush():
                 return self.stops
             case CanMigrate() | AbortOperation() | RemoveLock():
                 return True
@@ -98,7 +102,7 @@ class WorkerCase:
     events: tuple[str, ...] = ()
 
 
-RUNS = {"runs": True}
+RUNS, UNFLUSHED = {"runs": True}, {"is_unflushed": True}
 STARTED, STOPPED = ("service_starting", "service_started"), ("service_stopping", "service_stopped")
 MOVED = ("move_started", "move_finished")
 BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
@@ -134,6 +138,12 @@ CASES = [
          ("move_failed",)),
     WorkerCase("worker.begin.move", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
     WorkerCase("worker.begin.hand_over", "relocate", "success", RUNS, {"target": "n2"}, (Stop,), STOPPED),
+    WorkerCase("worker.begin.clean_up_to_move", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED[1:]),
+    *(WorkerCase("worker.begin.flush", state, "success", UNFLUSHED, {}, (Flush,), STOPPED[1:])
+      for state in ("request_stop", "stopped", "relocate", "migrate", "request_start_balance")),
+    WorkerCase("worker.stopping.stuck", "relocate", "stuck", UNFLUSHED | {"stops": False}, {}, (Flush,),
+         ("stop_failed",)),
+    WorkerCase("worker.begin.start", "started", "success", UNFLUSHED, {}, (Start,), STARTED),
     WorkerCase("worker.begin.idle", "request_stop", "success"),
     WorkerCase("worker.begin.idle", "stopped", "success"),
     WorkerCase("worker.begin.idle", "migrate", "success", job={"target": "n2"}),
@@ -224,6 +234,8 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
     assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
     assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
+    for stop in (each for each in asked if isinstance(each, Stop)):
+        assert stop.is_for_restart == (case.state in {"started", "watch"})
 
 
 def test_every_row_of_the_worker_table_has_a_case() -> None:

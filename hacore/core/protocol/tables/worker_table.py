@@ -17,6 +17,11 @@ only after a stop that succeeded, because a missing sign of life does not show t
 *broken*, and counts as running. So a crash and a failed start are followed by a stop, the *cleanup*. If the cleanup
 fails, the service stays on the node, and the LRM's next check tries again.
 
+A stop ends with a barrier for the writes that outlast the service's processes. While the record's state is started, the
+barrier leaves out the *flush* of disks and file servers, any of which may hang. No answer in that state lets the
+service leave the node: even after ``failed``, the master first requests a move. That request, like one for a stop,
+succeeds only after the flush.
+
 A service is *busy* while something outside hacore has locked it, such as a backup, which may stop it and start it
 again. The outcome ``busy`` is no answer: the LRM does not publish it, and executes the request again later. So the
 master knows no such state, and the service stays guarded. An upgrade of its package is such a lock, too, but
@@ -61,7 +66,8 @@ CRASH_LOOPING = Fact(
     FactSource.LOCAL,
     "With one more unexpected exit, the service has exited crash_limit times within crash_window_s.",
 )
-STOP_DONE = Fact("STOP_DONE", FactSource.LOCAL, "The stop was reported to have succeeded.")
+STOP_DONE = Fact("STOP_DONE", FactSource.LOCAL, "The stop or the flush was reported to have succeeded.")
+UNFLUSHED = Fact("UNFLUSHED", FactSource.DEVICE, "A stop here has left out the flush, and no flush has followed.")
 RUNNING = Fact("RUNNING", FactSource.DEVICE, "Something of the service may run on this node: it is running or broken.")
 BROKEN = Fact("BROKEN", FactSource.DEVICE, "The service has failed or exited here, and no stop has succeeded since.")
 REPAIRABLE = Fact(
@@ -92,8 +98,10 @@ PINNED = Fact(
 
 START_SERVICE = Action("START_SERVICE", Scope.SERVICE, "Start the service here.")
 STOP_SERVICE = Action("STOP_SERVICE", Scope.SERVICE, "Stop the service here, by force after its timeout.")
+STOP_FOR_RESTART = Action("STOP_FOR_RESTART", Scope.SERVICE, "Stop the service here, but leave out the flush.")
+FLUSH_WRITES = Action("FLUSH_WRITES", Scope.SERVICE, "Wait for the writes that earlier stops have left.")
 RESTART_MEMBERS = Action("RESTART_MEMBERS", Scope.SERVICE, "Stop and start the members that are not as requested.")
-MOVE_SERVICE = Action("MOVE_SERVICE", Scope.SERVICE, "Move the running service to the target.")
+MOVE_SERVICE = Action("MOVE_SERVICE", Scope.SERVICE, "Move the running service to the target, after any flush due.")
 SEND_DATA = Action("SEND_DATA", Scope.SERVICE, "Move the data of the stopped service to the target.")
 ABORT_OPERATION = Action("ABORT_OPERATION", Scope.SERVICE, "End the operation that has locked the service.")
 REMOVE_LOCK = Action("REMOVE_LOCK", Scope.SERVICE, "Remove the lock that an interrupted operation has left.")
@@ -107,7 +115,7 @@ WORKER = Table(
     (
         State("begin", "Has checked whether the service runs."),
         State("starting", "The start was requested."),
-        State("stopping", "The stop was requested."),
+        State("stopping", "The stop or the flush was requested."),
         State("moving", "The move was requested."),
         State("sending", "The move of the stopped service's data was requested."),
         State("repairing", "The restart of some members of a group was requested."),
@@ -187,17 +195,18 @@ WORKER = Table(
         Row(
             "worker.begin.clean_up",
             "begin",
-            (WANT_RUNNING | WANT_MONITORED | WANT_MOVED) & BROKEN,
+            (WANT_RUNNING | WANT_MONITORED) & BROKEN,
             "cleaning",
-            do=(STOP_SERVICE,),
+            do=(STOP_FOR_RESTART,),
             why="only a stop shows that nothing of the service is left",
         ),
+        Row("worker.begin.clean_up_to_move", "begin", WANT_MOVED & BROKEN, "cleaning", do=(STOP_SERVICE,)),
         Row(
             "worker.begin.restart",
             "begin",
             WANT_MONITORED & RUNNING & RESTART_DUE,
             "stopping",
-            do=(STOP_SERVICE,),
+            do=(STOP_FOR_RESTART,),
             why="only a service that has been reported as started is restarted",
         ),
         Row("worker.begin.running", "begin", (WANT_RUNNING | WANT_MONITORED) & RUNNING, "success"),
@@ -222,10 +231,18 @@ WORKER = Table(
             do=(STOP_SERVICE,),
             why="relocate: stop here, then start on the target",
         ),
+        Row(
+            "worker.begin.flush",
+            "begin",
+            UNFLUSHED,
+            "stopping",
+            do=(FLUSH_WRITES,),
+            why="it was stopped for a restart, but must now stay stopped or leave",
+        ),
         Row("worker.begin.send", "begin", DATA_TO_SEND, "sending", do=(SEND_DATA,)),
         Row("worker.begin.idle", "begin", ALWAYS, "success", why="the service does not run here, as requested"),
         Row("worker.starting.busy", "starting", BUSY & (BROKEN | ~RUNNING), "busy", why="it was locked just now"),
-        Row("worker.starting.undo", "starting", BROKEN, "undoing", do=(STOP_SERVICE,), why="a part may have started"),
+        Row("worker.starting.undo", "starting", BROKEN, "undoing", do=(STOP_FOR_RESTART,), why="a part may run"),
         Row("worker.starting.up", "starting", RUNNING, "success"),
         Row("worker.starting.retry", "starting", RETRIES_LEFT, "retry"),
         Row("worker.starting.failed", "starting", ALWAYS, "failed"),
@@ -246,7 +263,7 @@ WORKER = Table(
         Row("worker.sending.failed", "sending", ALWAYS, "failed", why="the service stays where its data is"),
         Row("worker.repairing.up", "repairing", RUNNING & ~BROKEN, "success"),
         Row("worker.repairing.busy", "repairing", OPERATION_RUNS, "busy", why="it was locked just now"),
-        Row("worker.repairing.clean_up", "repairing", ALWAYS, "cleaning", do=(STOP_SERVICE,)),
+        Row("worker.repairing.clean_up", "repairing", ALWAYS, "cleaning", do=(STOP_FOR_RESTART,)),
         Row(
             "worker.cleaning.stuck",
             "cleaning",
