@@ -7,8 +7,9 @@ import http.client
 import signal
 import socket
 import ssl
-from collections.abc import Mapping
-from contextlib import closing
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from typing import Any
 from urllib.parse import urlsplit
 
 from hacore.core.documents.checks import Check, CheckResult
@@ -21,8 +22,13 @@ from hacore.services.execution import helper_process
 MAX_REASON_LENGTH = 200
 MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0
 """If a run ends later than this after its timeout, this process was paused, and probably the checked one, too."""
+LOOKUP_TIMEOUT_S = 10.0
+"""The lookup of a host name is no part of the check's timeout: a silent name server once restarted healthy services."""
 
+_DEFAULT_PORTS = {"http": 80, "https": 443}
 _SHELL_CANNOT_RUN_CODES = (126, 127)
+_SHELL_CANNOT_FORK = "Cannot fork"
+"""What dash prints if the machine has run out of processes. Its exit code is then 2, as for many failures."""
 _LOCAL_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN}
 _PASSED = CheckResult("passed")
 _survivors: dict[tuple[str, str], list[procfs.Process]] = {}
@@ -30,10 +36,15 @@ _survivors: dict[tuple[str, str], list[procfs.Process]] = {}
 
 
 def run_check(check: Check, variables: Mapping[str, str] | None = None) -> CheckResult:
-    """Run the check, for up to its timeout. A command gets ``variables`` in its environment."""
+    """Look up the host, and run the check for up to its timeout. A command gets ``variables`` in its environment."""
     started_s = now_s()
     try:
-        result = _run_command(check, variables) if check.command else _run_request(check)
+        if check.command:
+            result = _run_command(check, variables)
+        else:
+            addresses = _look_up(check)
+            started_s = now_s()
+            result = _run_request(check, addresses)
     except (TimeoutError, helper_process.HelperTimeoutError):
         if now_s() - started_s > check.timeout_s + MAX_OVERRUN_S:
             return CheckResult("unknown", "the node was paused during the check")
@@ -41,7 +52,7 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
     except (ServiceError, UnicodeError) as problem:
         result = CheckResult("unknown", str(problem.__cause__ or problem))
     except OSError as problem:
-        is_local = bool(check.command) or isinstance(problem, socket.gaierror) or problem.errno in _LOCAL_ERRORS
+        is_local = bool(check.command) or problem.errno in _LOCAL_ERRORS
         result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
     except _StatusError as problem:
         result = CheckResult("failed", str(problem))
@@ -62,7 +73,8 @@ def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResu
         raise
     if ended.code == 0:
         return _PASSED
-    return CheckResult("unknown" if ended.code in _SHELL_CANNOT_RUN_CODES else "failed", ended.reason)
+    could_not_run = ended.code in _SHELL_CANNOT_RUN_CODES or _SHELL_CANNOT_FORK in ended.reason
+    return CheckResult("unknown" if could_not_run else "failed", ended.reason)
 
 
 def _kill_session(session: int) -> list[procfs.Process]:
@@ -73,10 +85,27 @@ def _kill_session(session: int) -> list[procfs.Process]:
     return left
 
 
-def _run_request(check: Check) -> CheckResult:
-    # In a thread, because a socket's timeout limits neither the lookup of a name nor an answer that trickles in.
-    request = _get if check.http else _connect
-    if not BackgroundTask(lambda: request(check)).finish(now_s() + check.timeout_s):
+def _look_up(check: Check) -> list[tuple[str, int]]:
+    """Return the addresses of the check's server. Raises ServiceError if the lookup fails, and OSError."""
+    url, found = urlsplit(check.http or f"tcp://{check.tcp}"), list[Any]()
+    port = url.port or _DEFAULT_PORTS[url.scheme]
+    lookup = BackgroundTask(lambda: found.extend(socket.getaddrinfo(url.hostname, port, type=socket.SOCK_STREAM)))
+    try:
+        if lookup.finish(now_s() + LOOKUP_TIMEOUT_S):
+            return [(address[0], port) for *_, address in found]
+    except socket.gaierror as problem:
+        raise ServiceError(f"the lookup of its host name has failed: {problem.strerror}") from None
+    raise ServiceError(f"the lookup of its host name has timed out after {LOOKUP_TIMEOUT_S:g} s")
+
+
+def _run_request(check: Check, addresses: Sequence[tuple[str, int]]) -> CheckResult:
+    def request() -> None:
+        with _connect(addresses, check.timeout_s) as connected:
+            if check.http:
+                _get(check.http, connected)
+
+    # In a thread, because a socket's timeout does not limit an answer that trickles in.
+    if not BackgroundTask(request).finish(now_s() + check.timeout_s):
         raise TimeoutError
     return _PASSED
 
@@ -85,25 +114,30 @@ class _StatusError(Exception):
     """The server has answered with the status of an error."""
 
 
-def _connect(check: Check) -> None:
-    host, _, port = check.tcp.rpartition(":")
-    socket.create_connection((host.strip("[]"), int(port)), check.timeout_s).close()
+def _connect(addresses: Sequence[tuple[str, int]], timeout_s: float) -> socket.socket:
+    """Connect to the first address that accepts. Raises the OSError of the last one."""
+    *preferred, last = addresses
+    for address in preferred:
+        with suppress(OSError):
+            return socket.create_connection(address, timeout_s)
+    return socket.create_connection(last, timeout_s)
 
 
-def _get(check: Check) -> None:
-    """Request the check's URL, without a proxy, and follow no redirect. Raises _StatusError for an error's status."""
-    url = urlsplit(check.http)
-    connection = http.client.HTTPConnection(url.netloc, timeout=check.timeout_s)
+def _get(text: str, connected: socket.socket) -> None:
+    """Request the URL, without a proxy, and follow no redirect. Raises _StatusError for an error's status."""
+    url = urlsplit(text)
+    connection = http.client.HTTPConnection(url.netloc)
+    connection.sock = connected
     if url.scheme == "https":
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # Like Kubernetes, verify no certificate: it rarely names the local address.
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        connection = http.client.HTTPSConnection(url.netloc, timeout=check.timeout_s, context=context)
+        connection.sock = context.wrap_socket(connected, server_hostname=url.hostname)
     target = url.path or "/"
     if url.query:
         target += f"?{url.query}"
     with closing(connection):
-        connection.request("GET", target)
+        connection.request("GET", target, headers={"Host": url.netloc})
         with connection.getresponse() as answer:
             if not http.client.OK <= answer.status < http.client.BAD_REQUEST:
                 raise _StatusError(f"HTTP status {answer.status}")

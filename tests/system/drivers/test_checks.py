@@ -1,8 +1,10 @@
 """One run of a check, against real commands and servers."""
 
 import socket
+import ssl
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,8 @@ from hacore.core.documents.checks import Check
 from hacore.linux import procfs
 from hacore.services.check_runner import run_check
 from hacore.services.execution import wait_until
+from tests.support.needs import needs
+from tests.support.own_namespaces import in_own_namespaces, run_shell
 
 
 class StatusHandler(BaseHTTPRequestHandler):
@@ -57,6 +61,44 @@ def test_http_status_decides_and_no_proxy_is_used(address: str, monkeypatch: pyt
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     assert run_check(Check(http=f"http://{address}?status=302")) == ("passed", "")
     assert run_check(Check(http=f"http://{address}/?status=503")) == ("failed", "HTTP status 503")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("resolver_s", [1, 30], ids=["the resolver gives up", "the check gives up"])
+@in_own_namespaces
+def test_silent_name_server_is_no_failure(tmp_path: Path, resolver_s: int) -> None:
+    (tmp_path / "resolv.conf").write_text(f"nameserver 127.0.0.1\noptions timeout:{resolver_s} attempts:1\n")
+    run_shell(f"mount --bind {tmp_path}/resolv.conf /etc/resolv.conf; mount -t tmpfs tmpfs /run")
+    checks = Check(http="http://shop.example.org:8000/", timeout_s=0.2), Check(tcp="shop.example.org:80", timeout_s=0.2)
+    with socket.socket(type=socket.SOCK_DGRAM) as name_server, ThreadPoolExecutor() as pool:
+        name_server.bind(("127.0.0.1", 53))
+        for outcome, reason in pool.map(run_check, checks):
+            assert outcome == "unknown"
+            assert "lookup of its host name" in reason
+        assert b"shop" in name_server.recv(512, socket.MSG_DONTWAIT)
+
+
+@needs("setpriv", "prlimit", namespaces=True)
+def test_shell_that_cannot_fork_is_no_failure() -> None:
+    limited = "exec setpriv --reuid=65534 prlimit --nproc=1 /bin/dash -c '/bin/true | /bin/true'"
+    assert run_check(Check(command=limited)).outcome == "unknown"
+
+
+@needs("openssl")
+def test_https_needs_no_valid_certificate(tmp_path: Path) -> None:
+    key = tmp_path / "key.pem"
+    options = "-x509 -nodes -newkey ed25519 -subj /CN=other"
+    run_shell(f"openssl req {options} -keyout {key} -out {tmp_path}/cert.pem")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "cert.pem", key)
+    with HTTPServer(("127.0.0.1", 0), StatusHandler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        assert run_check(Check(http=f"https://localhost:{server.server_port}/?status=200")) == ("passed", "")
+
+
+def test_each_address_of_a_name_is_tried(address: str) -> None:
+    assert run_check(Check(tcp=address.replace("127.0.0.1", "localhost"))) == ("passed", "")
 
 
 def test_server_that_never_answers_passes_only_tcp() -> None:
