@@ -55,10 +55,10 @@ class TcpSocket(NamedTuple):
 def list_addresses() -> dict[str, int]:
     """Return the static addresses that other networks can reach, each with the index of its interface."""
     addresses = {}
-    for message in _ask(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
+    for message in ask_kernel(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
         family, _, flags, scope, interface = struct.unpack_from("BBBBI", message)
         if family in {socket.AF_INET, socket.AF_INET6} and flags & _IFA_F_PERMANENT and scope < _RT_SCOPE_LINK:
-            attributes = _parse_attributes(message[8:])
+            attributes = parse_attributes(message[8:])
             addresses[socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])] = interface
     return addresses
 
@@ -68,8 +68,8 @@ def list_unix_servers() -> dict[int, UnixServer]:
     """Return the server of each connection, by the inode of the client's socket."""
     request = struct.pack("BBHIIIII", socket.AF_UNIX, 0, 0, _ESTABLISHED, 0, _SHOW_NAME_PEER_UID, 0, 0)
     servers = {}
-    for message in _ask(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
-        attributes = _parse_attributes(message[16:])
+    for message in ask_kernel(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+        attributes = parse_attributes(message[16:])
         if _UNIX_DIAG_NAME in attributes and _UNIX_DIAG_PEER in attributes:  # it has the name of its listener
             path = os.fsdecode(attributes[_UNIX_DIAG_NAME]).rstrip("\0").replace("\0", "@")
             numbers = message[4:8] + attributes[_UNIX_DIAG_PEER] + attributes[_UNIX_DIAG_UID]
@@ -83,7 +83,7 @@ def list_tcp_sockets(states: Collection[int]) -> Iterator[TcpSocket]:
     mask = sum(1 << state for state in states)
     for family, size in _ADDRESS_BYTES.items():
         request = struct.pack("=BB2xI48x", family, socket.IPPROTO_TCP, mask)
-        for message in _ask(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
+        for message in ask_kernel(_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, request):
             state, source_port, target_port, source, target = struct.unpack_from("!xB2xHH16s16s", message)
             interface, unsent_bytes, inode = struct.unpack_from("=40xI16xI4xI", message)
             connection = TcpConnection(source[:size], source_port, target[:size], target_port, interface)
@@ -96,10 +96,11 @@ def abort_connection(connection: TcpConnection) -> None:
     [family] = (family for family, size in _ADDRESS_BYTES.items() if size == len(target))
     endpoints = struct.pack("!HH16s16s", source_port, target_port, source, target)
     request = struct.pack("=BB2xI36s3I", family, socket.IPPROTO_TCP, _ANY, endpoints, interface, _ANY, _ANY)
-    list(_ask(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
+    list(ask_kernel(_NETLINK_SOCK_DIAG, _SOCK_DESTROY, request, _ACKNOWLEDGED_REQUEST))
 
 
-def _ask(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:
+def ask_kernel(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_REQUEST) -> Iterator[bytes]:
+    """Send a request, and yield the messages of the answer without their headers."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), request_type, flags, 0, 0) + request)
         data = b""
@@ -114,7 +115,8 @@ def _ask(protocol: int, request_type: int, request: bytes, flags: int = _DUMP_RE
             yield message
 
 
-def _parse_attributes(data: bytes) -> dict[int, bytes]:
+def parse_attributes(data: bytes) -> dict[int, bytes]:
+    """Return the values of a message's attributes, by type."""
     attributes = {}
     while data:
         size, attribute = struct.unpack_from("HH", data)

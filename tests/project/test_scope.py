@@ -22,11 +22,11 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 80,
-    "options": 238,
+    "options": 239,
     "settings of a service": 12,
     "settings of the cluster": 14,
     "settings of the timing": 23,
-    "codes": 124,
+    "codes": 123,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
     "trusted lines, rounded up to hundreds": 13_600,

@@ -15,14 +15,37 @@ from hacore.services.ocf import OcfSettings, agent_id, locate_agent, make_agent_
 META_DATA_TIMEOUT_S = 5.0
 PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
 """The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
+PACEMAKER_AGENTS = {
+    f"heartbeat:{name}"
+    for name in (
+        *("ClusterMon", "NodeUtilization", "SysInfo", "azure-events", "azure-events-az", "ethmonitor", "lxd-info"),
+        *("machine-info", "mpathpersist", "ovsmonitor", "pingd", "sg_persist", "storage-mon"),
+        *("openstack-cinder-volume", "openstack-floating-ip", "openstack-info", "openstack-virtual-ip"),
+    )
+}
+"""The agents of resource-agents 4.16 whose start or monitor fails without Pacemaker, or that only set its attributes.
+
+Other agents, such as redis, mysql, pgsql, rabbitmq-cluster and VirtualDomain, call its tools only in a promotable
+clone, or ignore their failure.
+"""
+PACEMAKER_ADVICE = "to watch a link, a disk or a gateway, use a node check; otherwise choose another agent"
+
+
+def needs_pacemaker(agent: str) -> bool:
+    """Whether the agent PROVIDER:AGENT works only with a running Pacemaker."""
+    return agent in PACEMAKER_AGENTS or (agent.startswith("pacemaker:") and agent != "pacemaker:Dummy")
 
 
 def check_parameters(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceError` for an agent that needs promotion, and for unknown or missing parameters.
+    """Raise :class:`ServiceError` for an agent that needs Pacemaker or promotion, and for wrong or missing parameters.
 
     ``sid`` is no group. Services of other types are accepted.
     """
-    if not (sid.startswith("ocf:") and locate_agent(sid, config).exists()):
+    if not sid.startswith("ocf:"):
+        return
+    if needs_pacemaker(agent_id(sid, config)):
+        raise ServiceError(f"{sid}: {config['agent']} needs Pacemaker's tools; {PACEMAKER_ADVICE}")
+    if not locate_agent(sid, config).exists():
         return
     subject, meta_data = f"{sid}: {config['agent']}", _read_meta_data(sid, config)
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]

@@ -17,9 +17,10 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
 from hacore.admin.api.holds import check_holds, refuse_second_holder
+from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.service_options import changed_start_settings
-from hacore.admin.api.store_access import describe_service
+from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks, validate_optional_members
@@ -200,9 +201,10 @@ class ChangeChecks:
     Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
     """
 
-    def __init__(self, directory: Path, locate: Locator = without_place) -> None:
-        self._directory, self._locate = directory, locate
-        self._find_home = cache(partial(state_path, directory))
+    def __init__(self, cluster: StoreConnection, locate: Locator = without_place) -> None:
+        self._cluster, self._directory, self._locate = cluster, cluster.directory, locate
+        self._find_home = cache(partial(state_path, cluster.directory))
+        self._reserved_addresses: dict[str, str] | None = None
         self._warnings: dict[str, tuple[Condition, ...]] = {}
         self._metadata: dict[str, AgentMetadata] = {}
         self._couplings: _Couplings | None = None
@@ -215,7 +217,9 @@ class ChangeChecks:
     def run(self, revision: Revision) -> tuple[Condition, ...]:
         """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
         _check_documents(revision, self._locate)
-        return tuple(self._check_on_machine(revision))
+        warnings = tuple(self._check_on_machine(revision))
+        refuse_lasting_stops(self._directory, revision)
+        return warnings
 
     def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
         old, new = revision.old, revision.new
@@ -242,6 +246,7 @@ class ChangeChecks:
         with self._locate("services", sid, "config"):
             check_definitions(sid, services[sid], old)
             check_holds(sid, services[sid])
+            self._check_addresses(revision, sid)
         if is_new and self._node in {"", services[sid].node}:
             yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
         if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
@@ -249,6 +254,15 @@ class ChangeChecks:
             self._couplings = self._couplings or _Couplings(services, home, self._node)
             self._couplings.refuse(sid)
             yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
+
+    def _check_addresses(self, revision: Revision, sid: str) -> None:
+        from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses
+
+        for address in list_new_addresses(sid, revision.old.services.get(sid), revision.new.services[sid]):
+            if self._reserved_addresses is None:
+                self._reserved_addresses = list_cluster_addresses(self._cluster, revision.snapshot)
+            if role := self._reserved_addresses.get(address):
+                raise RefusedError(f"{sid} is refused, because {address} is {role}; {ADVICE}")
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.admin.machine.fence_devices import validate_device

@@ -84,17 +84,14 @@ def _define_address(member: str, text: str, given: Mapping[str, JSON]) -> JSON:
         raise ArgumentError(f"{address.ip} is reserved in {network}; choose a free address of that network")
     key = f"{member}.parameters.nic"
     if not (nic := given.get(key) or _find_interface(address.ip)):
-        problem = f"this machine has no interface with another address in the network of {text}, or several"
+        problem = f"this machine has no interface with an address in the network of {text}, or several"
         raise InvalidInputError(f"{problem}; check the address, or add --set {key}=INTERFACE")
     parameters = {"ip": str(address.ip), "cidr_netmask": network.prefixlen, "nic": nic}
     return {"agent": "heartbeat:IPaddr2", "parameters": parameters, "require_link": nic}
 
 
 def _find_interface(address: IPv4Address | IPv6Address) -> str:
-    """Return the only interface whose network has the address; else "".
-
-    The address itself does not count: it may be the machine's own, which a move would take away.
-    """
+    """Return the only interface whose network has the address; else ""."""
     import ifaddr
 
     names = set()
@@ -102,7 +99,7 @@ def _find_interface(address: IPv4Address | IPv6Address) -> str:
         for entry in adapter.ips:
             host = entry.ip if isinstance(entry.ip, str) else entry.ip[0]
             own = ip_interface((host, entry.network_prefix))
-            if address in own.network and address != own.ip:
+            if address in own.network:
                 names.add(adapter.name.partition(":")[0])
     return names.pop() if len(names) == 1 else ""
 

@@ -50,7 +50,7 @@ class Documents:
     """
 
     def __init__(self, cluster: StoreConnection) -> None:
-        self._directory, self._store = cluster.directory, cluster.store
+        self._cluster, self._store = cluster, cluster.store
 
     def list_keys(self) -> list[str]:
         """Return the keys of all documents, sorted."""
@@ -84,7 +84,7 @@ class Documents:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
         before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
         old, edited = Configuration.from_snapshot(before), Configuration.from_snapshot(after)
-        ChangeChecks(self._directory).run(Revision(before, _add_repaired_services(seen, old, edited), edited))
+        ChangeChecks(self._cluster).run(Revision(before, _add_repaired_services(seen, old, edited), edited))
         locks = (agent_lock_key(node) for node in old.nodes if node not in edited.nodes)
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):

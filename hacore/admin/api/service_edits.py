@@ -176,10 +176,10 @@ class ServiceEditor(StoreConnection):
                 raise RefusedError(condition.text)
         return self.change(sid, state="started", dry_run=dry_run)
 
-    def restart(self, sid: str) -> Applied:
+    def restart(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Stop a service and start it on its node, with its current configuration.
 
-        Raises RefusedError unless it runs.
+        Raises RefusedError unless it runs, or if it or a service that requires it could not start again.
         """
 
         def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
@@ -194,7 +194,7 @@ class ServiceEditor(StoreConnection):
                 raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
             return old.with_service(sid, count_change(resource, restart=True))
 
-        revision = write_configuration(self, request_restart)
+        revision = write_configuration(self, request_restart, dry_run=dry_run)
         return _conclude_service(self, revision, sid)
 
     def stop(self, sid: str, *, dry_run: bool = False) -> Applied:

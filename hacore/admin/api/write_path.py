@@ -62,7 +62,7 @@ def write_configuration(
     ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
     Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
     """
-    checks = ChangeChecks(cluster.directory, locate)
+    checks = ChangeChecks(cluster, locate)
     attempts: list[Revision] = []
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:

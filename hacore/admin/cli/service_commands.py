@@ -14,7 +14,7 @@ import msgspec
 from msgspec import to_builtins
 
 from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
-from hacore.admin.cli.api_calls import open_cluster, report, wait_option
+from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option, seconds_option
 from hacore.admin.cli.output import format_columns, format_value, print_json, print_lines
@@ -329,19 +329,22 @@ def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
 @click.command()
 @service_argument
 @wait_option
-def restart(sid: str, wait_s: float | None) -> None:
+@dry_run_option
+def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
     --max-restart times on its node, then on others. The master requests the new start, so the service stays down while
     no master is elected.
 
+    The restart is refused if a strict start order, or something that the node lacks, would prevent the new start.
+
     \b
     Example:
       hacore restart proc:web --wait 30
     """
-    restarted = open_cluster().restart(sid)
-    report(restarted, wait_s, f"{sid}: restart requested")
+    restarted = open_cluster().restart(sid, dry_run=dry_run)
+    report_change(restarted, f"{sid}: restart requested", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Stop a service.")

@@ -8,7 +8,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Literal
 
-from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters
+from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
+from hacore.admin.api.reserved_addresses import ADVICE, list_local_addresses, list_taken_addresses
 from hacore.admin.api.service_configs import validate
 from hacore.admin.importing.cib_document import (
     INFINITY,
@@ -192,7 +193,7 @@ class CibResources:
             if standard != "systemd":
                 text = "systemd runs it; restart it with systemctl if Pacemaker has called its init script directly"
                 primitive.differences.append(("init-script", text))
-        elif provider == "pacemaker" and agent != "Dummy":
+        elif needs_pacemaker(f"{provider}:{agent}"):
             raise UntranslatableError("agent", "its agent needs Pacemaker", "use a node check, or `hacore notify`")
         elif agent == "drbd" or f"{provider}:{agent}" in PROMOTABLE_AGENTS:
             raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
@@ -255,6 +256,9 @@ class CibResources:
         except ServiceError as problem:
             reason = str(problem).removeprefix(f"{sid}: ")
             raise UntranslatableError("invalid", reason, "correct a copy of the CIB, and import that") from None
+        for address in list_taken_addresses(sid, config):
+            if role := list_local_addresses().get(address):
+                raise UntranslatableError("invalid", f"its address is {role}", ADVICE)
 
 
 def parse_role(text: str) -> str:

@@ -166,6 +166,9 @@ SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
 """Whether the node has a copy of the certificate authority."""
+AddressRole: TypeAlias = Literal["own", "gateway"]
+ADDRESSES_REPORT: NodeReport[dict[str, AddressRole]] = NodeReport("addresses/", dict[str, AddressRole])
+"""The IP addresses that the node needs for itself, so that no service may take them."""
 PREREQUISITES_REPORT: NodeReport[dict[str, Lack | str]] = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
 LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
@@ -185,6 +188,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     AUTHORITY_REPORT,
+    ADDRESSES_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
 )

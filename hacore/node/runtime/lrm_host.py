@@ -31,6 +31,7 @@ from hacore.core.protocol.requests import (
     run_requests,
 )
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.addresses import AddressCollector
 from hacore.node.reports.collectors import (
     AuthorityCollector,
     Collector,
@@ -80,6 +81,7 @@ class LrmHost(DaemonHost[Lrm]):
             PrerequisiteCollector(home),
             SoftdogCollector(home, self.config.watchdog.device),
             AuthorityCollector(directory, self.config.store),
+            AddressCollector(shares_machine=self.config.store.is_local),
         ]
         self.publishers = [ReportPublisher(collector, self.connect, self.warn) for collector in collectors]
         self.handlers |= self.peers.handlers

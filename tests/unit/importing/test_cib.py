@@ -292,6 +292,16 @@ def test_parameter_that_the_agent_lacks_is_refused() -> None:
     assert list_refused(translate(make_cib(primitive("A", "ocf:heartbeat:Dummy", novel=1)))) == {"primitive A"}
 
 
+@pytest.mark.thorough
+def test_only_the_agents_that_need_pacemaker_are_refused() -> None:
+    needing = primitive("link", "ocf:heartbeat:ethmonitor", interface="eth0") + primitive(
+        "mon", "ocf:pacemaker:SysInfo"
+    )
+    others = [primitive(name, f"ocf:heartbeat:{name}") for name in ("rabbitmq-cluster", "redis", "mysql", "pgsql")]
+    result = translate(make_cib(needing + "".join(others) + primitive("A", "ocf:pacemaker:Dummy")))
+    assert list_refused(result) == {"primitive link", "primitive mon"}
+
+
 def history(node: str, resource: str, *operations: tuple[int, str, int]) -> str:
     calls = [xml("lrm_rsc_op", call_id=call, operation=name, rc_code=code) for call, name, code in operations]
     return xml("node_state", xml("lrm", xml("lrm_resources", xml("lrm_resource", *calls, id=resource))), uname=node)

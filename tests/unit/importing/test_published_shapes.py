@@ -32,7 +32,7 @@ def agent(id_: str, name: str, /, **parameters: object) -> str:
 
 
 def address(number: int = 1) -> str:
-    return agent(f"ip{number}", "IPaddr2", ip=f"192.0.2.{number}", cidr_netmask=24)
+    return agent(f"ip{number}", "IPaddr2", ip=f"203.0.113.{number}", cidr_netmask=24)
 
 
 def disk(name: str = "data", fstype: str = "xfs") -> str:

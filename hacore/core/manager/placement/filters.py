@@ -201,12 +201,12 @@ class _LackFilter(NodeFilter):
 
 
 class _StartOrderFilter(NodeFilter):
-    """Rejects all nodes while a strict start order would keep the running service or a companion from a new start."""
+    """Rejects all nodes while a strict start order would keep a service down that the move would stop."""
 
     advice = "start that first, or see `hacore rules`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
-        running = filter(placement.is_running, placement.rules.companions(sid))
+        running = filter(placement.is_running, placement.add_dependents(placement.rules.companions(sid)))
         return next(filter(None, map(placement.explain_blocked_start, running)), "")
 
 
@@ -544,10 +544,17 @@ class Placement:
         return node in self.online and all(node_filter.lets_stay(self, sid, node) for node_filter in evicting)
 
     def can_start_again(self, sid: str) -> bool:
-        """Whether all services run without which this one or a companion would not start after a move."""
-        companions = self.rules.companions(sid)
-        needed = {earlier for companion in companions for earlier in self.rules.prerequisites.get(companion, ())}
+        """Whether all services run without which those that a move of this one stops would not start again."""
+        stopped = self.add_dependents(self.rules.companions(sid))
+        needed = {earlier for later in stopped for earlier in self.rules.prerequisites.get(later, ())}
         return all(map(self.is_running, needed))
+
+    def add_dependents(self, sids: Iterable[str]) -> list[str]:
+        """Return the services, and the running ones that stop with them, also indirectly."""
+        stopped = [*sids]
+        for sid in stopped:
+            stopped += [it for it in self.rules.required_by.get(sid, ()) if self.is_running(it) and it not in stopped]
+        return stopped
 
     def is_running(self, sid: str) -> bool:
         """Whether the service is recorded as running, is not paused, and should go on running."""

@@ -1,0 +1,76 @@
+"""Refuses a change that would stop a service which cannot start again. For moves, placement does that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from hacore.admin.api.configuration import Revision, list_managed
+from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.schema import status_of
+from hacore.core.errors import RefusedError
+from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER, Placement
+from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.config.machine import load_config, state_path
+
+
+def refuse_lasting_stops(directory: Path, revision: Revision) -> None:
+    """Raise RefusedError if a service would stay down after a requested restart, or because of a new dependency."""
+    for problem in (*_check_restarts(directory, revision), *_check_dependencies(revision)):
+        raise RefusedError(problem)
+
+
+def _read_placement(snapshot: Snapshot) -> Placement:
+    return RoundState.from_snapshot("", snapshot, NodeObservations()).placement
+
+
+def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
+    old, new = revision.old.services, revision.new.services
+    restarted = [sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version]
+    if not restarted:
+        return
+    placement, records = _read_placement(revision.result), status_of(revision.snapshot).services
+    for sid in restarted:
+        record, refusal = records.get(sid), f"{sid} is not restarted, because"
+        if record and record.state == "freeze":  # the earlier services may be frozen, too, and run again by the thaw
+            for earlier in sorted(placement.rules.prerequisites.get(sid, ())):
+                if earlier not in new or new[earlier].state != "started":
+                    yield f"{refusal} {sid} starts only after {earlier}, which does not run; {START_ORDER.advice}"
+        if not (record and placement.is_running(sid)):
+            continue
+        for reason in filter(None, map(placement.explain_blocked_start, placement.add_dependents([sid]))):
+            yield f"{refusal} {reason}; {START_ORDER.advice}"
+        if new[sid].config != old[sid].config:  # the node's report is about the old configuration
+            if lack := _find_own_lack(directory, revision, sid, record.node):
+                yield f"{refusal} the start on {record.node} would fail: {lack}; fix that first"
+            continue
+        failure = placement.checks.expected_failures.get(sid, {}).get(record.node)
+        if failure and failure.is_certain and sid not in placement.busy:  # the restart waits for a package upgrade
+            yield f"{refusal} the start on {record.node} would fail: {failure.reason}; {CERTAIN_LACK.advice}"
+
+
+def _find_own_lack(directory: Path, revision: Revision, sid: str, node: str) -> Lack | None:
+    """Return what this machine lacks for the new configuration, if it is the service's node."""
+    from hacore.node.reports.collectors import find_missing
+
+    config = load_config(directory)
+    if not (config.node == node or config.store.is_local):
+        return None
+    lack = find_missing(state_path(directory, node), node, {sid: revision.new.services[sid].config}).get(sid)
+    return lack if isinstance(lack, Lack) and not lack.has_earlier_parts else None
+
+
+def _check_dependencies(revision: Revision) -> Iterator[str]:
+    """Yield the running services that a new rule would stop, because what they then require is down already."""
+    if revision.new.rules == revision.old.rules:
+        return
+    before, after = _read_placement(revision.snapshot), _read_placement(revision.result)
+    records, managed = status_of(revision.snapshot).services, list_managed(revision.new.services)
+    for required, dependents in after.rules.required_by.items():
+        is_frozen = required in records and records[required].state == "freeze"
+        if required not in managed or is_frozen or before.is_running(required):
+            continue
+        for sid in sorted(dependents.keys() - before.rules.required_by.get(required, {}).keys()):
+            if after.is_running(sid) and (reason := after.explain_blocked_start(sid)):
+                yield f"the new rule would stop {sid} for good, because {reason}; start that first, or stop {sid}"

@@ -1,0 +1,80 @@
+"""Commands that would stop a service which cannot start again."""
+
+from pathlib import Path
+
+import pytest
+
+from hacore.core.documents.schema import RESOURCES
+from tests.unit.cli.fake_cluster import FakeCluster, resource
+
+FIRST, APP, DB = "proc:first", "proc:app", "proc:db"
+BLOCKED = f"{APP} starts only after {FIRST}, which does not run"
+
+
+def settle(cluster: FakeCluster, *commands: str) -> None:
+    for command in commands:
+        cluster.run_ok(*command.split())
+    with cluster.run_master():
+        pass
+
+
+@pytest.fixture
+def ordered(cluster: FakeCluster) -> FakeCluster:
+    """APP starts only after FIRST. All services run."""
+    cluster.put(RESOURCES, {FIRST: resource("node1"), APP: resource("node2"), DB: resource("node3")})
+    settle(cluster, f"rules add order {APP} --after {FIRST} --strict")
+    return cluster
+
+
+@pytest.mark.parametrize("state", ["stopped", "ignored"])
+@pytest.mark.parametrize("command", [f"restart {APP}", f"set {APP} --command other --restart now"])
+def test_restart_is_refused_without_the_strict_predecessor(ordered: FakeCluster, state: str, command: str) -> None:
+    assert "is restarted" in ordered.run_ok(*command.split(), "--dry-run")
+    settle(ordered, f"set {FIRST} --state {state}")
+    assert BLOCKED in ordered.run_refused(*command.split())
+    assert BLOCKED in ordered.run_refused(*command.split(), "--dry-run")
+    ordered.run_ok("set", APP, "--command", "later")
+
+
+def test_file_that_stops_the_predecessor_and_restarts_the_service_is_refused(
+    ordered: FakeCluster, tmp_path: Path
+) -> None:
+    (file := tmp_path / "cluster.toml").write_text(
+        f'[services."{FIRST}"]\nstate = "stopped"\nconfig.command = "a"\n[services."{APP}"]\nconfig.command = "b"\n'
+    )
+    assert BLOCKED in ordered.run_refused("apply", str(file), "--restart", "now")
+
+
+def test_restart_of_a_frozen_service_is_refused_only_if_the_predecessor_stays_down(ordered: FakeCluster) -> None:
+    settle(ordered, "disarm")
+    ordered.run_ok("restart", APP, "--dry-run")
+    settle(ordered, f"stop {FIRST}")
+    assert BLOCKED in ordered.run_refused("restart", APP)
+
+
+def test_required_service_stays_while_its_dependent_could_not_start_again(ordered: FakeCluster) -> None:
+    settle(ordered, f"rules add needs {APP} --requires {DB}")
+    settle(ordered, f"stop {FIRST}")
+    assert BLOCKED in ordered.run_refused("restart", DB)
+    assert BLOCKED in ordered.run_refused("relocate", DB, "node1")
+    settle(ordered, "node-maintenance enable node3")
+    assert ordered.value(RESOURCES)[DB]["node"] == "node3"
+
+
+def test_rule_that_requires_a_stopped_service_is_refused(ordered: FakeCluster) -> None:
+    settle(ordered, f"stop {FIRST}")
+    refusal = ordered.run_refused("rules", "add", "needs", DB, "--requires", FIRST)
+    assert f"{DB} starts only after {FIRST}, which does not run" in refusal
+    settle(ordered, f"stop {DB}", f"rules add needs {DB} --requires {FIRST}")
+
+
+def test_restart_is_refused_while_its_node_lacks_something(ordered: FakeCluster) -> None:
+    ordered.put("prerequisites/node3", {DB: {"reason": "no image", "is_per_node": True}})
+    assert "the start on node3 would fail: no image" in ordered.run_refused("restart", DB)
+    ordered.run_ok("set", DB, "--command", "repaired", "--restart", "now")
+
+
+def test_restart_with_a_file_that_this_machine_lacks_is_refused(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"libvirt:vm": resource("node1", config={"file": "/etc/vm.xml"})})
+    settle(cluster)
+    assert "would fail" in cluster.run_refused("set", "libvirt:vm", "--set", "file=/no/such.xml", "--restart", "now")
