@@ -11,7 +11,7 @@ from math import inf
 from typing import Any
 
 from hacore.core.daemons.worker import undetermined_outcome
-from hacore.core.documents.checks import parse_check
+from hacore.core.documents.checks import STOPPING, parse_check
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons, list_declarations
@@ -24,6 +24,7 @@ from hacore.core.protocol.requests import (
     HANG_NOTICE,
     NO_ANSWER,
     STATE_DISK,
+    WHOLE,
     AbortOperation,
     Accepted,
     AskPeers,
@@ -44,6 +45,7 @@ from hacore.core.protocol.requests import (
     FindResetReasons,
     FindServices,
     Flush,
+    Health,
     Job,
     KeepAlive,
     KillServices,
@@ -190,6 +192,9 @@ class RequestHandler:
 
     def handle(self, process: SimProcess, request: Request[Any], waited_s: float = 0.0) -> object:
         """Return the answer, or ANSWER_LATER."""
+        if isinstance(request, Stop | RestartMembers) and process.machine.job.state == "watch" and not waited_s:
+            states = {WHOLE: Health(STOPPING)} if isinstance(request, Stop) else {}
+            self.sim.notify_exit(process.node, request.sid, states)
         if process.kind == "worker" and waited_s < self._find_delay_s(process.node, request):
             retry = partial(self.answer, process, request, waited_s + self.sim.timing.round_s)
             self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))

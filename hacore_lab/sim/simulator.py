@@ -40,6 +40,7 @@ from hacore.core.protocol.requests import (
     STATE_DISK,
     Committed,
     Conflict,
+    Health,
     Job,
     Outcome,
     Problem,
@@ -333,10 +334,9 @@ class Simulator(SimulatorControl):
             process.signals.add(signal)
             self.wake(process)
 
-    def notify_exit(self, node: Node, sid: str) -> None:
-        """Give the node's LRM a notice that the service may have ended."""
+    def notify_exit(self, node: Node, sid: str, states: Mapping[str, Health] = {}) -> None:
         if lrm := node.daemons.get("lrm"):
-            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health=lrm.health.report(sid)))
+            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health={**lrm.health.report(sid), **states}))
             self.wake(lrm)
 
     # ------------------------------------------------------------------------------------------ reloads and timings

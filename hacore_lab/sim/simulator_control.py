@@ -6,11 +6,11 @@ Request handlers, fencing devices and replicas depend on this module, and the si
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from hacore.core.protocol.requests import Committed, Conflict, Job, Transact
-from hacore_lab.sim.node_state import SimProcess
+from hacore.core.protocol.requests import Committed, Conflict, Health, Job, Transact
+from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
 
@@ -51,6 +51,10 @@ class SimulatorControl(SimulatorCore, ABC):
     @abstractmethod
     def wake(self, process: SimProcess) -> None:
         """End a process's sleep, after a moment."""
+
+    @abstractmethod
+    def notify_exit(self, node: Node, sid: str, states: Mapping[str, Health] = {}) -> None:
+        """Give the node's LRM a notice that the service may have ended, with these states of its parts."""
 
     @abstractmethod
     def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:

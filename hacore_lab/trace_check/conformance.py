@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from hacore.core.documents.progress import progress_key
 from hacore.core.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
@@ -173,9 +174,13 @@ def _writes_lock(
     return holds
 
 
+def _list_heartbeat_keys(node: str) -> set[str]:
+    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm")}
+
+
 def _writes_renewal(node: str, writes: Writes) -> bool:
     return _writes_lock(agent_lock_key)(
-        node, {key: value for key, value in writes.items() if key != heartbeat_key(node)}
+        node, {key: value for key, value in writes.items() if key not in _list_heartbeat_keys(node)}
     )
 
 
@@ -208,7 +213,8 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "HEARTBEAT": lambda node, writes: (
         writes.keys()
         - {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"defects/{node}", f"hangs/{node}", expiry_key(node)}
-        == {heartbeat_key(node)}
+        <= _list_heartbeat_keys(node)
+        and heartbeat_key(node) in writes
     ),
 }
 """Checks what each of these actions writes, given the node."""

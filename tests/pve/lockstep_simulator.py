@@ -334,7 +334,7 @@ class Hardware:
         if slot.node not in self.online() or (not locks and not self.can_reach_documents(slot.node)):
             return UNREACHABLE
         self.written_s.update(dict.fromkeys(locks, slot.clock_s))
-        writes = {key: value for key, value in request.writes.items() if key != heartbeat_key(slot.node)}
+        writes = {key: value for key, value in request.writes.items() if not key.startswith(heartbeat_key(""))}
         return self.store.transact(request.checks, writes)
 
     # ------------------------------------------------------------------------------------- watchdog and workers

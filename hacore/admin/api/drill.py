@@ -18,8 +18,9 @@ from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
 from hacore.admin.api.write_path import restore_configuration, write_configuration
-from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
+from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.schema import members_of, resources_of, settings_of
 from hacore.core.errors import (
@@ -117,8 +118,7 @@ def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
     record, lrm = view.manager.services.get(sid), view.lrms[node]
     if record is None or sid not in view.resources or (record.state, record.node) != ("started", node):
         return False
-    is_running = is_reported_running(view.snapshot, view.manager, sid, lrm)
-    return is_running and is_ready(lrm.health.get(record.request_id, {}))
+    return view.is_running(sid) and is_ready(lrm.health.get(record.request_id, {}))
 
 
 def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
@@ -134,6 +134,8 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
             report.excluded[node] = f"{node} is in maintenance"
         elif node not in placement.online:
             report.unavailable[node] = f"{node} is not online; see `hacore status`"
+        elif view.is_stalled(node, "lrm"):
+            report.unavailable[node] = f"{node} cannot take over, because {describe_stall('lrm')}"
         elif rejections := [it for sid in report.services for it in placement.find_rejections(sid, [node])]:
             reasons = report.excluded if rejections[0].filter in {APART, ROOM} else report.unavailable
             reasons[node] = rejections[0].reason

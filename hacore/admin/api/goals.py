@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
-from hacore.admin.explain.cluster_view import ClusterView, is_reported_running
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
 from hacore.core.documents.schema import UNREADABLE, Resource, ServiceRecord, lrm_key
@@ -72,10 +72,6 @@ def process_command(command: int, view: ClusterView) -> Obstacles:
 # -------------------------------------------------------------------------------------------------------- services
 
 
-def _is_running(view: ClusterView, sid: str, record: ServiceRecord) -> bool:
-    return is_reported_running(view.snapshot, view.manager, sid, view.lrms[record.node])
-
-
 def _get_record(view: ClusterView, sid: str) -> ServiceRecord:
     if sid not in view.manager.services:
         raise _make_conflict(sid)
@@ -92,7 +88,7 @@ def reach_state(sid: str, state: str, view: ClusterView) -> Obstacles:
     elif record.state == "error" and (state != "disabled" or record.stop_tried):  # only disabled leads out of it
         raise _make_failure(view, sid)
     elif state == "started":
-        is_reached = _is_running(view, sid, record) and view.get_started_version(sid) >= resource.restart_version
+        is_reached = view.is_running(sid) and view.get_started_version(sid) >= resource.restart_version
     else:
         is_reached = record.state == "stopped"
     if not is_reached:
@@ -144,7 +140,7 @@ def arrive(sid: str, node: str, view: ClusterView) -> Obstacles:
     if not is_recovered and (node not in {record.node, record.target} or record.state == "error"):
         reason = _explain_failed_move(view, sid, record, node)
         raise OperationFailedError(f"{sid} is in state {record.state} on {record.node}; the move to {node} {reason}")
-    if record.node != node or not (record.state == "stopped" or _is_running(view, sid, record)):
+    if record.node != node or not (record.state == "stopped" or view.is_running(sid)):
         yield describe_wait(view, sid)
 
 

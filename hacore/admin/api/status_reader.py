@@ -26,7 +26,6 @@ from hacore.admin.explain.cluster_view import (
     ReplicaStatus,
     SecondCopy,
     ServiceStatus,
-    timing_or_default,
 )
 from hacore.admin.explain.codes import Condition, Severity
 from hacore.admin.explain.conditions import find_conditions
@@ -34,7 +33,7 @@ from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RelayedStore, serve_client
-from hacore.core.documents.schema import Command, Disarm, Refusal
+from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock

@@ -231,8 +231,8 @@ def _format_lrm(node: NodeStatus) -> str:
 def _format_service_state(service: ServiceStatus, was: str) -> str:
     without_record = "ignored" if service.requested == "ignored" else "new"
     words = [was + service.state if service.state else without_record]
-    if service.running:
-        words.append("running")
+    if service.observed:
+        words.append(service.observed)
     if service.busy:
         words.append(f"busy: {service.busy.operation}")
     return ", ".join(words)

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.document_repair import advise_repair
-from hacore.core.documents.checks import FAILED, STUCK, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.checks import FAILED, STOPPED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
     COPIES_REPORT,
     HANGS_REPORT,
@@ -29,6 +29,7 @@ from hacore.core.documents.node_reports import (
     reports_on_new_service,
     summarize_health,
 )
+from hacore.core.documents.progress import describe_stall, is_stalled, progress_key, read_progress
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
@@ -51,6 +52,7 @@ from hacore.core.documents.schema import (
     resources_of,
     settings_of,
     status_of,
+    timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
@@ -70,7 +72,7 @@ from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import Busy, Health, Snapshot
+from hacore.core.protocol.requests import STATE_DISK, WHOLE, Busy, Health, Snapshot
 
 
 class MasterStatus(Struct, frozen=True):
@@ -140,7 +142,7 @@ class PartStatus(Struct, frozen=True):
     id: str
     exits: int
     state: str
-    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopped`` or ``unknown``.
+    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopping``, ``stopped``, ``unknown``.
     While its group runs without it, also ``failed``, or ``stuck`` if it cannot be stopped."""
     health: str | None
     """As for a service."""
@@ -160,7 +162,9 @@ class ServiceStatus(Struct, frozen=True):
     requested: str | None
     """The configured state; None if the configuration was removed or is invalid."""
     running: bool
-    """Whether a current report shows that the service runs. False also if that is unknown."""
+    """Whether there is fresh evidence that the service runs. False also if that is unknown."""
+    observed: Literal["running", "down", "unknown"] | None
+    """What has become of the service since its start; None until that start is confirmed."""
     has_health_check: bool
     """Whether the service or one of its parts has one."""
     health: str | None
@@ -252,6 +256,14 @@ class LocalPower(Struct, frozen=True):
     """Whether each node of a local cluster is "on" or "off". Empty for real clusters."""
 
     power: dict[str, str]
+
+
+class RunEvidence(NamedTuple):
+    """What is known of a service that its node has reported as running."""
+
+    state: Literal["running", "down", "unknown"]
+    reason: str = ""
+    """Why the state is not ``running``; "" if another condition explains that."""
 
 
 class ProblemText(NamedTuple):
@@ -383,7 +395,7 @@ class ClusterView:
                 refused_machines=find_refused_machines(snapshot, node, self.time_of_day_s),
                 memory_limit_bytes=limit_bytes,
                 memory_declared_bytes=declared_bytes,
-                checks=results if self.is_online(node) and not describe_defects(snapshot, node) else {},
+                checks=results if self._can_work(node) else {},
             )
         return nodes
 
@@ -409,6 +421,13 @@ class ClusterView:
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""
         return self.get_node_state(node) in HEALTHY_NODE_STATES
+
+    def is_stalled(self, node: str, daemon: str) -> bool:
+        """Whether the node is online, but its ``crm`` or ``lrm`` has not completed a round lately."""
+        return self.is_online(node) and is_stalled(self.snapshot, node, daemon, self.timing)
+
+    def _can_work(self, node: str) -> bool:
+        return self.is_online(node) and not (self.is_stalled(node, "lrm") or describe_defects(self.snapshot, node))
 
     def get_node_state(self, node: str) -> str | None:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
@@ -438,16 +457,16 @@ class ClusterView:
             resource = self.resources.get(sid)
             record = manager.services.get(sid) or ServiceRecord(state="", node=self.resources[sid].node, request_id="")
             lrm = self.lrms[record.node]
-            current = lrm if has_current_report(snapshot, manager, record.node) else LrmStatus()
+            current = LrmStatus() if self._explain_outdated(sid, record) else lrm
             outcome, parts = current.results.get(record.request_id), current.health.get(record.request_id, {})
             if lrm.is_paused(sid):
                 outcome = None  # it dates from before the lock
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
             part_ids = resource.part_ids() if resource else ()
-            is_in_doubt = bool(part_ids) and outcome == "success" and _is_success_in_doubt(snapshot, sid, record, lrm)
+            evidence = self.find_evidence(sid)
             new_parts = _describe_new_parts(resource, lrm.versions.get(sid, 0))
-            report = (None, {}) if is_in_doubt else (outcome, new_parts | parts)
+            report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, new_parts | parts)
             optional = select_optional(part_ids, resource.optional_members if resource else ())
             members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
             services[sid] = ServiceStatus(
@@ -455,7 +474,8 @@ class ClusterView:
                 node=record.node,
                 target=record.target or None,
                 requested=resource.state if resource else None,
-                running=is_reported_running(snapshot, manager, sid, lrm),
+                running=self.is_running(sid),
+                observed=evidence.state if evidence else None,
                 has_health_check=bool(resource and (resource.health or resource.member_health)),
                 health=health.state if health else None,
                 health_reason=(health and health.reason) or None,
@@ -483,6 +503,64 @@ class ClusterView:
                 found=reports_on_new_service(snapshot, manager, sid),
             )
         return services
+
+    def is_running(self, sid: str) -> bool:
+        """Whether there is fresh evidence that the service runs."""
+        return self.find_evidence(sid) == RunEvidence("running")
+
+    def find_evidence(self, sid: str) -> RunEvidence | None:
+        """Return what shows whether the service still runs; None unless the master has recorded its start."""
+        record = self.manager.services.get(sid)
+        if record is None or not record.running:
+            return None
+        lrm = self.lrms[record.node]
+        outdated, result = self._explain_outdated(sid, record), lrm.results.get(record.request_id)
+        if not self.has_current_report(record.node):
+            return RunEvidence("unknown", outdated)
+        # An exit stays true when the evidence from before it has expired, as while the stop waits for a mount.
+        if lrm.is_paused(sid) or result in {"down", "failed"}:
+            return RunEvidence("down")
+        absent = _select_absent(lrm.health.get(record.request_id, {}))
+        if down := [_describe_part(part, health) for part, health in absent.items() if health.state != UNOBSERVED]:
+            return RunEvidence("down", down[0])
+        if outdated or absent:
+            return RunEvidence("unknown", outdated or _describe_part(*min(absent.items())))
+        return RunEvidence("running" if result == "success" else "unknown")
+
+    def has_current_report(self, node: str) -> bool:
+        """Whether the status of the node's LRM counts."""
+        return not self._outdated_nodes[node]
+
+    @cached_property
+    def _outdated_nodes(self) -> dict[str, str]:
+        """By node: why the status of its LRM does not count; "" if it does."""
+        snapshot, reasons = self.snapshot, {}
+        for node in self.lrms:
+            has_lock = Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
+            if self.manager.nodes.get(node) not in HEALTHY_NODE_STATES:
+                reasons[node] = "that node has stopped responding"
+            elif not (has_lock and is_from_this_boot(snapshot, lrm_key(node), node)):
+                reasons[node] = "its LRM has not reported since it has lost its lock or booted"
+            else:
+                reasons[node] = describe_stall("lrm") if self.is_stalled(node, "lrm") else ""
+        return reasons
+
+    def _explain_outdated(self, sid: str, record: ServiceRecord) -> str:
+        """Return why the LRM's last report on the service no longer counts; "" if it does."""
+        node, lrm = record.node, self.lrms[record.node]
+        if self._outdated_nodes[node] or lrm.results.get(record.request_id) != "success":
+            return self._outdated_nodes[node]
+        if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
+            return "that node stops its services for a shutdown"
+        if HANGS_REPORT.read(self.snapshot, node).keys() & {sid, STATE_DISK}:
+            return "an operation on it hangs, or that node's disk does"
+        return "no recent check has confirmed that" if record.request_id in self._unconfirmed else ""
+
+    @cached_property
+    def _unconfirmed(self) -> set[str]:
+        """The request ids of the services whose evidence has expired."""
+        reports = (read_progress(self.snapshot, progress_key(node, "lrm")) for node in self.lrms)
+        return {request_id for report in reports if report for request_id in report.unconfirmed}
 
     @cached_property
     def shared_nodes(self) -> dict[str, str]:
@@ -523,7 +601,7 @@ class ClusterView:
         problem = lrm.problems.get(sid)
         if not (problem and problem.is_for_shutdown) or lrm.mode == "active":
             return None
-        if not has_current_report(self.snapshot, self.manager, record.node):
+        if not self.has_current_report(record.node):
             return None
         text = f"{sid} cannot be stopped for the shutdown of {record.node}, so the stop is retried: {problem.reason}"
         return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {record.node}`")
@@ -550,38 +628,6 @@ class ClusterView:
         return texts
 
 
-def has_current_report(snapshot: Snapshot, status: Status, node: str) -> bool:
-    """Whether the status of the node's LRM counts: the node is online, owns its lock, and has reported in this boot."""
-    return (
-        status.nodes.get(node) in HEALTHY_NODE_STATES
-        and Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
-        and is_from_this_boot(snapshot, lrm_key(node), node)
-    )
-
-
-def is_reported_running(snapshot: Snapshot, status: Status, sid: str, lrm: LrmStatus) -> bool:
-    """Whether ``lrm``, the status of the service's node, is current, and confirms the start and the last check."""
-    record = status.services.get(sid)
-    if record is None or not record.running or not has_current_report(snapshot, status, record.node):
-        return False
-    return lrm.results.get(record.request_id) == "success" and not _is_success_in_doubt(snapshot, sid, record, lrm)
-
-
-def _is_success_in_doubt(snapshot: Snapshot, sid: str, record: ServiceRecord, lrm: LrmStatus) -> bool:
-    """Whether the service may have ended since its last check, without a new result."""
-    if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
-        return True
-    return lrm.is_paused(sid) or sid in HANGS_REPORT.read(snapshot, record.node)
-
-
-def timing_or_default(snapshot: Snapshot) -> Timing:
-    """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
-    try:
-        return Timing.from_settings(settings_of(snapshot).timing)
-    except TimingError:
-        return Timing()
-
-
 def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
     """Yield the replicas of all services. The last report of an offline node only shows where replicas are."""
     status = status_of(snapshot)
@@ -597,8 +643,19 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
-_DOWN_STATES = {it: it for it in (WAITING, "stopped", FAILED, STUCK)} | {UNOBSERVED: "unknown"}
+_DOWN_STATES = {it: it for it in (WAITING, STOPPING, STOPPED, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
+
+
+def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
+    """Return the required parts, or WHOLE, that are not known to run."""
+    return {part: health for part, health in parts.items() if health.state in _DOWN_STATES and not health.is_detached}
+
+
+def _describe_part(part: str, health: Health) -> str:
+    subject = part or "it"
+    state = f"{subject} is {health.state}"
+    return f"{state}: {health.reason}" if health.reason else state
 
 
 def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:

@@ -107,6 +107,8 @@ class WarningCode(StrEnum):
     """The node is online, but [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
     NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node's disk, or an operation on a service there, does not answer."""
+    DAEMON_STALLED = auto(), Subject.NODE, Severity.OBSTACLE
+    """The node is online, but its LRM or CRM completes no rounds. Without an LRM, no service can fail over to it."""
     DISK_FULL = auto(), Subject.NODE, Severity.WARNING
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
@@ -152,7 +154,7 @@ class WarningCode(StrEnum):
     SERVICE_ERROR = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service is in the state `error`, and is not managed."""
     SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service could not be started or monitored."""
+    """The service could not be started or monitored, or is down until its restart."""
     SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service or a part of it has failed its health check, and is restarted."""
     HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -162,7 +164,7 @@ class WarningCode(StrEnum):
     MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
     """An optional member cannot be stopped or monitored, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service may be down: its node is online, but has booted or released its lock since it last reported."""
+    """It is [unknown](operating.md#when-a-service-is-shown-as-running) whether the service still runs."""
     STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service is disabled, but could not be stopped."""
     LOCATION_UNCERTAIN = auto(), Subject.SERVICE, Severity.OBSTACLE

@@ -15,12 +15,14 @@ from hacore.core.documents.node_reports import (
     SOFTDOG_REPORT,
     describe_defects,
 )
+from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import format_memory, settings_of
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
+_EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "become master or extend leases"}
 
 
 def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
@@ -65,6 +67,10 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         if any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values()):
             remedy += f"; to recover them elsewhere now, run `hacore fencing off {name}`"
         yield Condition(WarningCode.NODE_HANGING, name, problem, remedy)
+    for daemon, effect in _EFFECTS_OF_STALLS.items():
+        if not defect and view.is_stalled(name, daemon):
+            problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"
+            yield Condition(WarningCode.DAEMON_STALLED, name, problem, "run `journalctl -u hacore` there")
     if shortage := DISK_REPORT.read(view.snapshot, name):
         problem = f"starts on {name} may fail, because {shortage}"
         yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")

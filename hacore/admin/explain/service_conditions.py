@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from hacore.admin.explain.cluster_view import (
     ClusterView,
     ReplicaStatus,
+    RunEvidence,
     SecondCopy,
     ServiceStatus,
-    has_current_report,
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN
@@ -64,9 +64,17 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     if state == "started" and not view.is_online(node):
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
-    elif view.manager.services[sid].running and not has_current_report(view.snapshot, view.manager, node):
-        problem = f"{sid} may be down, because the LRM of {node} has not reported since it has lost its lock or booted"
-        yield Condition(WarningCode.REPORT_OUTDATED, sid, problem, "if that lasts, run `hacore doctor` there")
+    elif (evidence := view.find_evidence(sid)) and evidence.reason:
+        yield _describe_evidence(sid, node, evidence)
+
+
+def _describe_evidence(sid: str, node: str, evidence: RunEvidence) -> Condition:
+    """Return the warning for a service that was reported as running, and is down or may be."""
+    if evidence.state == "down":
+        problem = f"{sid} is down on {node} until its restart: {evidence.reason}"
+        return Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
+    problem = f"it is unknown whether {sid} runs on {node}, because {evidence.reason}"
+    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, "if that lasts, run `hacore doctor` there")
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

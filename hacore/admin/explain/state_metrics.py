@@ -24,13 +24,15 @@ def list_state_samples(nodes: Mapping[str, NodeStatus], services: Mapping[str, S
         if node.lrm:
             yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
     states = {sid: service.state or service.requested or "new" for sid, service in services.items()}
+    states |= {sid: "unknown" for sid, service in services.items() if service.observed == "unknown"}
     for state, count in Counter(states.values()).items():
         yield "hacore_services", [state], count
     for sid, service in services.items():
         yield "hacore_service_state", [sid, service.node, states[sid]], 1
         if service.state == "started":
+            is_monitored = not service.unmonitored and "unknown" not in {service.health, service.observed}
             yield "hacore_service_running", [sid], service.running
-            yield "hacore_service_monitored", [sid], not service.unmonitored and service.health != "unknown"
+            yield "hacore_service_monitored", [sid], is_monitored
             for member in service.members:
                 yield "hacore_member_running", [sid, member.id], member.state == "running"
         if service.health:

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from transitions import EventData, Machine
 
+from hacore.core.documents.progress import LastRound, make_progress_writes, progress_key
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.locks import heartbeat_key
@@ -276,11 +277,15 @@ class Daemon(StateMachine):
         self.round_start_s = self.now_s = 0.0
         self.last_busy_s = 0.0
         """When there was last something to do."""
+        self.snapshot = Snapshot({}, 0)
+        """The last read documents, without their invalid parts."""
         self.read_revision = 0
         """The revision of the last read; newer documents have not been processed yet."""
         self.granted = self.quorate = False
         self.has_written_heartbeat = False
         """Whether another transaction of this round has included the heartbeat."""
+        self.completed_s: float | None = None
+        """When the last round that has read the documents came to its end."""
         self.documents = DocumentFilter()
         self.call_timeout = CallTimeout(timing, self.get_call_limit_s)
         """For the host, which calls the store."""
@@ -357,14 +362,24 @@ class Daemon(StateMachine):
     @performs(HEARTBEAT)
     def _heartbeat(self) -> RequestGenerator[None]:
         reports = yield from self.make_reports()
+        if self.quorate:
+            self.completed_s = self.now_s
         if reports or not self.has_written_heartbeat:
             heartbeat = yield from self.make_heartbeat()
             yield from self.transact(heartbeat | reports)
 
     def make_heartbeat(self) -> RequestGenerator[dict[str, JSON]]:
-        """Return the node's next heartbeat, by its key."""
+        """Return the node's next heartbeat, and this daemon's progress if that is due, by their keys."""
         at_s = yield from ask(WallClock())
-        return {heartbeat_key(self.node): {"by": self.name, "at_s": round(at_s, 1)}}
+        writes: dict[str, JSON] = {heartbeat_key(self.node): {"by": self.name, "at_s": round(at_s, 1)}}
+        if self.completed_s is not None:
+            progress = LastRound(round(at_s - self.now_s + self.completed_s, 1), self.list_unconfirmed())
+            writes |= make_progress_writes(self.snapshot, progress_key(self.node, self.name), progress)
+        return writes
+
+    def list_unconfirmed(self) -> list[str]:
+        """Return :attr:`LastRound.unconfirmed`."""
+        return []
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         """Return the documents to write together with a heartbeat."""

@@ -350,10 +350,8 @@ class Crm(Daemon):
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
-        self.snapshot = Snapshot({}, 0)
-        """The last read documents, without their invalid parts."""
         self.complete_snapshot = self.snapshot
-        """The same with all parts."""
+        """The last read documents, with their invalid parts."""
         self.mastership = Mastership()
         self.watch = NodeWatch(node, timing)
         self.lrm_watch = LrmWatch(node, timing)

@@ -78,10 +78,11 @@ class RunningJobs:
             self.last_started_s[sid] = -inf
 
     def forget_unstarted(self) -> None:
-        """Forget the job whose worker could not be started; it is selected again when it is due."""
+        """Forget the job whose worker could not be started; it is selected again at once."""
         if self.starting:
             self.running.pop(self.starting.sid, None)
             self.self_reporting.discard(self.starting.sid)
+            self.last_started_s[self.starting.sid] = -inf  # or else the rounds in between would seem to work
             self.starting = None
 
     def forget_all(self) -> None:
@@ -272,6 +273,8 @@ class JobQueue:
         self.chosen_job: Job | None = None
         self.further_jobs: list[Job] = []
         """The jobs that were chosen together with that one."""
+        self._confirmed_until_s: dict[str, float] = {}
+        """By service: until when the last outcome counts as evidence that the service runs."""
         self._job_versions: dict[str, int] = {}
         """By service: the version of the configuration in its last job."""
 
@@ -284,11 +287,13 @@ class JobQueue:
             self.changes.record_health(outcome, duties)
             if outcome.code == EXIT_NOTICE:
                 self.workers.record_notice(outcome.sid, now_s)
+                self._shorten_evidence(outcome.sid, now_s)
                 continue
             job = self.workers.running.get(outcome.sid)
             if job is None or job.request_id != outcome.request_id:
                 continue  # an exception has interrupted the spawn of its worker, or an earlier call of this method
             self.workers.record_end(outcome)
+            self._record_evidence(job, outcome, now_s)
             self.changes.record_problem(job, outcome, duties)
             self.changes.record_lock(outcome, duties)
             self.changes.record_side_effects(outcome, duties)
@@ -303,6 +308,28 @@ class JobQueue:
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self.changes.versions[job.sid] = job.version
             self._settle_request(job, outcome, duties, now_s)
+
+    def _record_evidence(self, job: Job, outcome: Outcome, now_s: float) -> None:
+        """Count a service as running until its next check is overdue, if the job has found it running."""
+        self._confirmed_until_s.pop(job.sid, None)
+        runs = not outcome.busy.is_paused if outcome.busy else outcome.code == "success"
+        if runs and job.state in {"started", "watch"}:
+            interval_s = self.timing.search_s if job.sid in self.workers.self_reporting else self.timing.monitor_s
+            self._confirmed_until_s[job.sid] = now_s + interval_s + self.timing.overdue_s
+
+    def _shorten_evidence(self, sid: str, now_s: float) -> None:
+        """Expect the service's next check now, because the kernel may no longer watch it after a notice."""
+        if sid in self._confirmed_until_s:
+            self._confirmed_until_s[sid] = min(self._confirmed_until_s[sid], now_s + self.timing.overdue_s)
+
+    def list_unconfirmed(self, duties: NodeDuties, now_s: float) -> list[str]:
+        """Return the request ids of the services that are published as running, without evidence that still counts."""
+        return [
+            record.request_id
+            for sid, record in duties.local_records
+            if (record.state, duties.lrm_status.results.get(record.request_id)) == ("started", "success")
+            and self._confirmed_until_s.get(sid, -inf) < now_s
+        ]
 
     def _settle_request(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
         """Answer the job's request, or note that it must be executed again."""
@@ -337,6 +364,7 @@ class JobQueue:
         """Forget all workers and their outcomes, and check the services as soon as the node is guarded again."""
         self.workers.forget_all()
         self.crashes.forget_all()
+        self._confirmed_until_s.clear()
         self.changes.forget_outcomes()
         self.start_gate = StartGate(self.node_checks, self.changes)
 

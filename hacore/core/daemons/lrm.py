@@ -83,13 +83,12 @@ _OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UP
 
 
 class DocumentView:
-    """The valid documents that an LRM has read last, and what it has parsed of them."""
+    """When an LRM has last read valid documents, and what it has parsed of them."""
 
     def __init__(self, node: str) -> None:
         self.node = node
-        self.snapshot = Snapshot({}, 0)
         self.read_s: float | None = None
-        """When the snapshot was read; None until this process has read valid documents."""
+        """None until this process has read valid documents."""
         self.cache = DocumentCache()
         self._cached_duties: tuple[object, NodeDuties] | None = None
         """The last :class:`NodeDuties`, and the documents from which they were made."""
@@ -178,7 +177,7 @@ class Lrm(Daemon):
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
         self.view = DocumentView(node)
-        self.duties = self._read_duties(self.view.snapshot)
+        self.duties = self._read_duties(self.snapshot)
         self.publication = Publication(self.duties.lrm_status)
         self.round = LrmRound()
         self.lease = Lease(node, timing)
@@ -214,7 +213,7 @@ class Lrm(Daemon):
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
             self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
             self.shutdown.observe_unowned(self.duties, self.jobs.changes.get_side_effects(self.duties), self.signals)
-            self.shutdown.observe_drain(self.view.snapshot, self.duties, self.jobs.workers.running, self.now_s)
+            self.shutdown.observe_drain(self.snapshot, self.duties, self.jobs.workers.running, self.now_s)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
         self.jobs.select_stop(self.duties, self.now_s)
@@ -249,17 +248,17 @@ class Lrm(Daemon):
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
         keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node)]
-        if self.jobs.node_checks.checks or self.view.snapshot[CHECKS_REPORT.key(self.node)].value:
+        if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
         published = self.duties.lrm_status
         self.duties = self._read_duties(valid)
-        if valid[RULES].revision != self.view.snapshot[RULES].revision:
+        if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
         self.jobs.changes.restore_lost(published, self.duties)
-        self.view.snapshot, self.view.read_s = valid, self.now_s
+        self.snapshot, self.view.read_s = valid, self.now_s
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():
             self.lease.lock = valid[agent_lock_key(self.node)]
@@ -284,7 +283,7 @@ class Lrm(Daemon):
 
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
-        if not is_from_this_boot(self.view.snapshot, lrm_key(self.node), self.node):
+        if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
             self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
             self.jobs.changes.withdraw_side_effects(self.duties)
         self.jobs.report_shutdown_stops(self.duties)
@@ -312,7 +311,7 @@ class Lrm(Daemon):
         answer; the tables provide for that in every state. That round reads no documents, which may have caused the
         exception. So even if each attempt fails, the lock is renewed in between, and services are left alone.
         """
-        self.granted = False
+        self.granted = self.quorate = False
         self.deadline.was_accepted = False
         self.publication.is_release_published = False
         self.kill.is_nothing_left = False
@@ -346,7 +345,7 @@ class Lrm(Daemon):
         protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
         protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
         protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
-        protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.view.snapshot, lrm.node),
+        protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.snapshot, lrm.node),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
         protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
@@ -412,7 +411,7 @@ class Lrm(Daemon):
         return self.round.has_worked and self.now_s - self.round_start_s > self.timing.round_s
 
     def _lock_left_behind(self) -> bool:
-        return Lock.from_document(self.view.snapshot[agent_lock_key(self.node)]).owner == self.node
+        return Lock.from_document(self.snapshot[agent_lock_key(self.node)]).owner == self.node
 
     def _nothing_guarded(self) -> bool:
         return self.duties.has_nothing_guarded() and not self.jobs.workers.running and not self.jobs.changes.has_news
@@ -422,7 +421,7 @@ class Lrm(Daemon):
     @store_checks(protocol.LOCK_AVAILABLE)
     def _lock_available(self) -> dict[str, int] | None:
         key = agent_lock_key(self.node)
-        document = self.view.snapshot[key]
+        document = self.snapshot[key]
         return {key: document.revision} if Lock.from_document(document).owner in {"", self.node} else None
 
     @store_checks(protocol.LOCK_OWNED)
@@ -432,11 +431,11 @@ class Lrm(Daemon):
 
     @store_checks(protocol.NO_FENCE_MARK)
     def _no_fence_mark(self) -> dict[str, int] | None:
-        return None if self.duties.is_fence_requested() else {STATUS: self.view.snapshot[STATUS].revision}
+        return None if self.duties.is_fence_requested() else {STATUS: self.snapshot[STATUS].revision}
 
     @store_checks(protocol.STATUS_UNCHANGED)
     def _status_unchanged(self) -> dict[str, int]:
-        return {lrm_key(self.node): self.view.snapshot[lrm_key(self.node)].revision}
+        return {lrm_key(self.node): self.snapshot[lrm_key(self.node)].revision}
 
     # -------------------------------------------------------------------------------------------- the watchdog
 
@@ -465,7 +464,7 @@ class Lrm(Daemon):
 
     @performs(protocol.TAKE_LOCK)
     def _take_lock(self) -> RequestGenerator[None]:
-        before = Lock.from_document(self.view.snapshot[agent_lock_key(self.node)])
+        before = Lock.from_document(self.snapshot[agent_lock_key(self.node)])
         yield from self._write_lock(self.lease.add_peers(before.acquire(self.node, self.timing.lock_ttl_s)))
         if self.granted:
             yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": agent_lock_key(self.node)}))
@@ -483,7 +482,7 @@ class Lrm(Daemon):
 
     @performs(protocol.LIST_PEERS)
     def _list_peers(self) -> None:
-        self.lease.select_peers(self.view.snapshot, self.view.read_s or 0.0)
+        self.lease.select_peers(self.snapshot, self.view.read_s or 0.0)
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lease.sent_s = yield from ask(Clock())
@@ -543,6 +542,9 @@ class Lrm(Daemon):
         if self.granted:
             self.publication.confirm(self.jobs.changes)
 
+    def list_unconfirmed(self) -> list[str]:
+        return self.jobs.list_unconfirmed(self.duties, self.now_s)
+
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:
         unchecked = self.jobs.start_gate.list_unchecked()
         reports = yield from self._check_presence()
@@ -550,7 +552,7 @@ class Lrm(Daemon):
         reports |= yield from self._run_node_checks()
         if self.quorate:
             reports |= self.defects.make_reports(
-                self.view.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
+                self.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
             )
         self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
         return reports
@@ -558,12 +560,12 @@ class Lrm(Daemon):
     def _run_node_checks(self) -> RequestGenerator[dict[str, JSON]]:
         checks, gate = self.jobs.node_checks, self.jobs.start_gate
         yield from checks.collect_results(self.now_s, self.read_revision)
-        yield from checks.begin_runs(self.node, self.view.snapshot, gate.list_unchecked(), self.now_s)
+        yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
         reports = checks.make_reports(gate.list_held())
-        return CHECKS_REPORT.make_writes(self.node, reports, check_reports_of(self.view.snapshot, self.node))
+        return CHECKS_REPORT.make_writes(self.node, reports, check_reports_of(self.snapshot, self.node))
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
-        published = COPIES_REPORT.read(self.view.snapshot, self.node)
+        published = COPIES_REPORT.read(self.snapshot, self.node)
         self.copies.reports = published | self.copies.reports
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
         yield from self.copies.run_round(self.duties, self.now_s, is_fresh=is_fresh)
@@ -576,7 +578,7 @@ class Lrm(Daemon):
             outcomes = yield from ask(FindServices(jobs))
             checks.record(outcomes, self.now_s)
             gate.record_searches(checks.answers, self.duties)
-        published = PRESENCE_REPORT.read(self.view.snapshot, self.node)
+        published = PRESENCE_REPORT.read(self.snapshot, self.node)
         return PRESENCE_REPORT.make_writes(self.node, checks.make_report(), published)
 
     @performs(protocol.CHOOSE_JOB)

@@ -21,6 +21,8 @@ UNMONITORED = "unmonitored"
 WAITING, FAILED, STUCK, UNOBSERVED = "waiting", "failed", "stuck", "unobserved"
 """The states of a detached part that does not work: it waits for its start, has failed, cannot be stopped, or its
 monitor fails."""
+STOPPING, STOPPED = "stopping", "stopped"
+"""The states of a service or a part that has ended or is being stopped, while its worker may still be at work."""
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""

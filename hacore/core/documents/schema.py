@@ -37,6 +37,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
 
 # --------------------------------------------------------------------------------------- names of services and nodes
@@ -781,6 +782,14 @@ def admitted_of(snapshot: Snapshot) -> dict[str, Admitted]:
 
 def settings_of(snapshot: Snapshot) -> Settings:
     return parse(snapshot[SETTINGS], Settings, SETTINGS, Settings())
+
+
+def timing_or_default(snapshot: Snapshot) -> Timing:
+    """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
+    try:
+        return Timing.from_settings(settings_of(snapshot).timing)
+    except TimingError:
+        return Timing()
 
 
 def static_stats_of(snapshot: Snapshot) -> StaticStats:

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from msgspec.structs import replace as changed
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
+from hacore.core.documents.progress import describe_stall, is_stalled
 from hacore.core.documents.rules import CompiledRules, compile_rules, find_newly_ignored, rules_of
 from hacore.core.documents.schema import (
     RESOURCES,
@@ -34,6 +35,7 @@ from hacore.core.documents.schema import (
     settings_of,
     started_version,
     status_of,
+    timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.documents.unowned import unowned_of
@@ -228,7 +230,7 @@ def plan(
     return Plan(
         events,
         unplaced,
-        stranded | _find_futile_recoveries(after, events),
+        stranded | _find_futile_recoveries(after, events) | _find_unattended_starts(snapshot, starts),
         {sid: record.node for sid, record in sorted(records.items())},
         compile_rules(rules_of(after), members_of(after)).infeasible,
         converged,
@@ -285,6 +287,13 @@ def _find_futile_recoveries(after: Snapshot, events: Collection[Event]) -> dict[
         if reason:
             futile[sid] = f"cannot start on {node}: {reason}"
     return futile
+
+
+def _find_unattended_starts(snapshot: Snapshot, starts: Collection[tuple[str, str]]) -> dict[str, str]:
+    """Return the services that would wait for a stalled LRM, and why. The master avoids only defective nodes."""
+    timing = timing_or_default(snapshot)
+    stalled = {node for node in members_of(snapshot) if is_stalled(snapshot, node, "lrm", timing)}
+    return {sid: f"cannot start on {node}: {describe_stall('lrm')}" for sid, node in starts if node in stalled}
 
 
 def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:

@@ -37,6 +37,8 @@ KILL_SHARE = 0.25
 """The last part of watchdog_s, without what it has for outage_s, which is reserved for killing services."""
 CHECKS_PER_SEARCH = 6
 """How many times a node checks its own services between two searches for those of other nodes."""
+SLOW_PROBE_S = 10.0
+"""How long a probe may take without making its service unknown. It does not shrink with monitor_s."""
 MAX_FAILBACK_DOUBLINGS = 6
 """How many further failures of a node double the time until services return to it."""
 COUNTS = frozenset({"missed_rounds", "crash_limit", "idle_rounds", "master_idle_rounds"})
@@ -337,6 +339,11 @@ class Timing:
     def search_s(self) -> float:
         """The time between two searches for second copies, and between two probes of a self-reporting service."""
         return CHECKS_PER_SEARCH * self.monitor_s
+
+    @property
+    def overdue_s(self) -> float:
+        """How late the result of a probe, or the end of a round, may be until the previous one no longer counts."""
+        return SLOW_PROBE_S + self.offline_s
 
     def is_safe(self) -> bool:
         """Whether the safety inequality holds."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
@@ -13,17 +13,20 @@ from typing import Any
 
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
+from hacore.core.documents.checks import STOPPING, UNOBSERVED
 from hacore.core.evidence.health import HealthTracker, find_detection_s
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
+    WHOLE,
     AbortOperation,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
     Flush,
     Handlers,
+    Health,
     Job,
     Migrate,
     Outcome,
@@ -69,7 +72,8 @@ class Workers(LocalHost):
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake = wake
-        self._exits = ExitWatcher(self._give_notice)
+        exited = {WHOLE: Health(UNOBSERVED, "a main process has exited")}
+        self._exits = ExitWatcher(partial(self._give_notice, states=exited))
         self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self._silent: set[str] = set()
         """See :class:`JobOperations`."""
@@ -155,8 +159,8 @@ class Workers(LocalHost):
         outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
         self._wake()
 
-    def _give_notice(self, sid: str) -> None:
-        self._outcomes.append(Outcome("", sid, EXIT_NOTICE, health=self._health.report(sid)))
+    def _give_notice(self, sid: str, states: Mapping[str, Health] = {}) -> None:
+        self._outcomes.append(Outcome("", sid, EXIT_NOTICE, health={**self._health.report(sid), **states}))
         self._wake()
 
     def _handlers(self, job: Job, operations: JobOperations) -> Handlers:
@@ -173,11 +177,14 @@ class Workers(LocalHost):
             RowFired: lambda _: None,
             EmitEvent: self._emit,
         }
-        return {kind: partial(self._answer, job.sid, handler) for kind, handler in handlers.items()}
+        return {kind: partial(self._answer, job, handler) for kind, handler in handlers.items()}
 
-    def _answer(self, sid: str, handler: Callable[[Any], object], request: Request[Any]) -> object:
+    def _answer(self, job: Job, handler: Callable[[Any], object], request: Request[Any]) -> object:
         """Answer a worker's request, unless the worker is cancelled before the answer is ready."""
         raise_if_cancelled()
+        sid = job.sid
+        if job.state == "watch" and isinstance(request, Stop | RestartMembers):  # these may wait for a hanging mount
+            self._give_notice(sid, {WHOLE: Health(STOPPING)} if isinstance(request, Stop) else {})
         if isinstance(request, Start | Stop | Migrate):
             self._exits.forget(sid)
         if isinstance(request, Start | Migrate):

@@ -267,7 +267,7 @@ class TargetedFaultInjector(FaultInjector):
 
 
 def _is_heartbeat(process: SimProcess, request: Transact) -> bool:
-    return request.writes.keys() == {heartbeat_key(process.node.name)}
+    return all(key.startswith(heartbeat_key(process.node.name)) for key in request.writes)
 
 
 def _find_table(row: str) -> Table:

@@ -139,7 +139,7 @@ def count_resets(cluster: CheckedCluster) -> int:
 @pytest.mark.parametrize(("subject", "warnings"), [(STATE_DISK, [WarningCode.NODE_DEFECTIVE]), (APP, [])])
 def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: str, warnings: list[WarningCode]) -> None:
     cluster = hang(subject, "n1")
-    assert cluster.checker.read_view().services[APP].running == (subject == STATE_DISK)
+    assert cluster.checker.read_view().services[APP].observed == "unknown"
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
     assert (count_resets(cluster), cluster.list_warnings("n1")) == (1, warnings)
@@ -601,6 +601,9 @@ class MuteLrm(Lrm):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.deadline.can_open = lambda: None  # type: ignore[method-assign] # the weakening
+
+    def list_unconfirmed(self) -> list[str]:
+        return []
 
 
 class MuteCrm(Crm):

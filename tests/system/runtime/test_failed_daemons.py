@@ -47,7 +47,8 @@ def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) 
     lines = since()
     end = next(i for i, line in enumerate(lines) if line.get("row") == "crm.lost.forget")
     wrote = [line for line in lines[:end] if line.get("request") == "Transact" and line["t"] > taken_s]
-    wrote = [line for line in wrote if [*line["writes"]] != [f"heartbeat/{old.owner}"]]  # every CRM writes its own
+    heartbeats = {f"heartbeat/{old.owner}", f"heartbeat/{old.owner}/crm"}  # every CRM writes its own
+    wrote = [line for line in wrote if not line["writes"].keys() <= heartbeats]
     assert wrote, "it has tried"
     assert [line["answer"] for line in wrote if "Conflict" not in line["answer"]] == []
     assert (cluster.master().owner, cluster.master().token) == (new.owner, new.token)

@@ -67,8 +67,8 @@ class Node:
 
     def run(self, state: str, config: Config = CONFIG, **more: Any) -> Outcome:
         self.spawn(state, config, **more)
-        wait_until(lambda: bool(self.workers.peek_outcomes()))
-        return self.workers.collect_outcomes(CollectOutcomes())[0]
+        wait_until(lambda: any(it.request_id for it in self.workers.peek_outcomes()))
+        return next(it for it in self.workers.collect_outcomes(CollectOutcomes()) if it.request_id)
 
     def kill(self, config: Config = CONFIG) -> bool:
         return ServiceKiller(self.workers).kill(KillServices((Job("kill", SID, "request_stop", config),), now_s() + 60))

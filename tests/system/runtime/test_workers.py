@@ -13,7 +13,7 @@ import pytest
 from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.operations import jobs
 from hacore.core.operations.driver import split_config, with_timeouts_of
-from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, EmitEvent, Job, Outcome, Spawn
+from hacore.core.protocol.requests import EXIT_NOTICE, WHOLE, CollectOutcomes, EmitEvent, Health, Job, Outcome, Spawn
 from hacore.linux.process_search import find_process
 from hacore.node.reports import worker_progress
 from hacore.node.runtime.workers import Workers
@@ -65,8 +65,7 @@ class WorkerNode:
         (self.directory / "monitor").write_text("".join(f"{code}\n" for code in codes))
         (self.directory / "asked").unlink(missing_ok=True)
         self.workers.spawn(Spawn(Job("request_id", SID, state, CONFIG, **more)))
-        assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
-        (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
+        outcome = self.await_outcome()
         self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
         has_started = "validate-all" in self.agent_calls()
         assert outcome.side_effects in (None, ())
@@ -78,9 +77,13 @@ class WorkerNode:
         """Run a job of a service with this address, and return the outcome."""
         config = {"agent": "test:address", "parameters": {"ip": ip}}
         self.workers.spawn(Spawn(Job("request_id", ADDRESS, state, config, **more)))
-        assert becomes_true(lambda: bool(self.workers.peek_outcomes()))
-        (outcome,) = self.workers.collect_outcomes(CollectOutcomes())
-        return outcome.code
+        return self.await_outcome().code
+
+    def await_outcome(self) -> Outcome:
+        """Return the outcome of the next job that ends, and drop the notices."""
+        assert becomes_true(lambda: any(it.request_id for it in self.workers.peek_outcomes()))
+        (outcome,) = (it for it in self.workers.collect_outcomes(CollectOutcomes()) if it.request_id)
+        return outcome
 
     def addresses(self) -> list[str]:
         """The addresses that are up."""
@@ -197,18 +200,27 @@ def test_crash_is_followed_by_a_stop(node: WorkerNode) -> None:
     assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop"])
 
 
+def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
+    node.run_job("started", 7)
+    (node.directory / "monitor").write_text("7\n")
+    node.workers.spawn(Spawn(Job("request_id", SID, "watch", CONFIG)))
+    assert becomes_true(lambda: not node.workers.list_jobs())
+    reports = [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())]
+    assert reports == [(EXIT_NOTICE, {WHOLE: Health("stopping")}), ("down", {})]
+
+
 def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives(node: WorkerNode) -> None:
     def run(state: str) -> str:
         command = f"sleep 1000 & echo $$ $! > {node.directory}/pids; exec sleep 1000"
         node.workers.spawn(Spawn(Job("1", "proc:it", state, {"command": command})))
-        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
-        return node.workers.collect_outcomes(CollectOutcomes())[0].code
+        return node.await_outcome().code
 
     assert run("started") == "success"
     main, child = map(int, (node.directory / "pids").read_text().split())
     os.kill(main, signal.SIGKILL)
     assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
-    assert [outcome.code for outcome in node.workers.collect_outcomes(CollectOutcomes())] == [EXIT_NOTICE]
+    (notice,) = node.workers.collect_outcomes(CollectOutcomes())
+    assert (notice.code, notice.health[WHOLE].state) == (EXIT_NOTICE, "unobserved")
     assert (run("watch"), find_process(child)) == ("down", None)
 
 
@@ -239,8 +251,7 @@ def test_monitor_that_hangs_shows_no_end_without_a_stop_by_the_same_worker(node:
     def run(state: str) -> tuple[str, int]:
         (node.directory / "asked").write_text("")
         node.workers.spawn(Spawn(Job("1", SID, state, {**CONFIG, "monitor_timeout_s": 0.5})))
-        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
-        return node.workers.collect_outcomes(CollectOutcomes())[0].code, node.agent_calls().count("stop")
+        return node.await_outcome().code, node.agent_calls().count("stop")
 
     assert node.run_job("started", 7) == "success"
     agent = node.directory / "ocf/resource.d/test/it"

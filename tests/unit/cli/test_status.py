@@ -120,6 +120,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["commands"] == [{"id": 9, "text": "stop proc:a 10"}]
     assert report["services"]["proc:b"] == {
         "shortage": None,
+        "observed": None,
         "followed": False,
         "members": [],
         "start_order": None,
@@ -474,6 +475,17 @@ def test_services_are_unknown_without_the_store(cluster: FakeCluster, monkeypatc
     warning, node = (" ".join(line.split()) for line in cluster.run("status").stdout.splitlines())
     assert warning.startswith("warning the store does not answer this machine, so the states of services are unknown")
     assert node == "node node2 reachable no extension of its lease seen; its services may be running"
+
+
+def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It used to answer from a trace that the service runs on a machine which had lost its power."""
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+    cluster.put(RESOURCES, {"proc:db": resource("node1")})
+    with cluster.run_master(), cluster.renew_manager_lock():
+        assert "it runs on node1" in cluster.run_ok("why", "waiting", "proc:db")
+    monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
+    result = cluster.run("why", "waiting", "proc:db")
+    assert (result.exit_code, result.stdout) == (1, "")
 
 
 @pytest.mark.parametrize(

@@ -652,3 +652,34 @@ def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None
     assert not harness.queue.changes.has_news
     harness.records["proc:a"] = ServiceRecord("started", "n1", "3")
     assert harness.make_status().problems == {}
+
+
+@pytest.mark.parametrize(
+    ("is_self_reporting", "notices", "interval_s"),
+    [(False, (), MONITOR_S), (True, (), Timing().search_s), (True, (NOTICE,), 0.0)],
+)
+def test_evidence_expires_when_the_next_check_is_overdue(
+    is_self_reporting: bool, notices: tuple[Outcome, ...], interval_s: float
+) -> None:
+    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
+    lrm.spawn()
+    assert lrm.queue.list_unconfirmed(lrm.duties, lrm.now_s) == []
+    lrm.end("proc:a", "success", is_self_reporting=is_self_reporting)
+    lrm.publish()
+    lrm.queue.record_outcomes(notices, lrm.duties, lrm.now_s)
+    expiry_s = lrm.now_s + interval_s + Timing().overdue_s
+    assert [lrm.queue.list_unconfirmed(lrm.duties, expiry_s + late_s) for late_s in (-0.1, 0.1)] == [[], ["1"]]
+
+
+def test_result_of_an_earlier_lrm_is_no_evidence() -> None:
+    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
+    lrm.published = {"1": "success"}
+    assert lrm.queue.list_unconfirmed(lrm.duties, lrm.now_s) == ["1"]
+
+
+def test_check_without_a_worker_is_due_again_at_once() -> None:
+    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
+    lrm.published = {"1": "success"}
+    lrm.spawn()
+    lrm.queue.forget_chosen()
+    assert lrm.next_sid() == "proc:a"

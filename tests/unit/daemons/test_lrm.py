@@ -839,3 +839,20 @@ def test_answer_ends_the_retries(lrm: LrmBench) -> None:
         lrm.spawn()
         lrm.finish(code)
         assert lrm.daemon.jobs.retries.remembers_failures() == (code == "retry")
+
+
+def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench) -> None:
+    def renew(at_s: float) -> object:
+        lrm.read(at_s=at_s)
+        lrm.perform(table.RENEW_LOCK)
+        return lrm.store["heartbeat/n1/lrm"].value
+
+    lrm.answers[requests.WallClock] = lambda _: lrm.now_s + 1000.01
+    lrm.put(OWN_STATUS, LrmStatus("active", results={"7": "success"}))
+    assert renew(101) is None
+    lrm.perform(HEARTBEAT)
+    assert renew(110) == {"at_s": 1101, "unconfirmed": ["7"]}
+    lrm.interrupt()
+    lrm.perform(HEARTBEAT)
+    assert renew(115) == {"at_s": 1101, "unconfirmed": ["7"]}
+    assert "heartbeat/n1/lrm" not in lrm.list_asked(Transact)[0].writes

@@ -91,7 +91,7 @@ function monitoring(service) {
 
 function serviceRow([sid, service]) {
   const state = service.state ?? (service.requested === "ignored" ? "ignored" : "new");
-  const label = service.running ? "running" : state === "started" ? "started, unconfirmed" : state;
+  const label = service.observed ?? (state === "started" ? "started, unconfirmed" : state);
   const notes = [
     service.comment,
     monitoring(service),

@@ -2,7 +2,7 @@
 
 const TONES = {
   good: ["online", "started", "running", "active", "master", "armed", "success", "reachable"],
-  warning: ["unknown", "maintenance", "freeze", "migrate", "relocate", "recovery", "disarming", "disarmed"],
+  warning: ["unknown", "down", "maintenance", "freeze", "migrate", "relocate", "recovery", "disarming", "disarmed"],
   error: ["fence", "error", "gone", "off", "expired", "unreachable", "unreadable", "lost_agent_lock", "lost_manager_lock"],
 };
 

@@ -1,0 +1,68 @@
+"""Whether the daemons of a node still get their work done.
+
+A heartbeat only shows that one of the node's daemons reaches the store. An LRM that failed in every round kept writing
+heartbeats, and its dead service was shown as running. So each daemon adds to some of its heartbeats when it has last
+completed a round:
+
+    heartbeat/NODE/crm, heartbeat/NODE/lrm
+
+A daemon is *stalled* when that time falls behind the node's heartbeat. The cause does not matter, and the daemon need
+not report anything. Both times are from the node's own clock, so the reader's clock may be wrong. If the heartbeat
+stops, too, the master notices that on its own clock.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from hacore.core.documents.schema import dump
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import JSON, Snapshot
+
+REFRESH_S = 4.0
+"""A newer time alone is written only this often, because each document adds to the idle cost of the store."""
+
+
+class LastRound(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The last complete round of a daemon."""
+
+    at_s: float
+    """By the node's time of day."""
+    unconfirmed: list[str] = []
+    """Of an LRM: the request ids of the services that it has reported as running, but has not seen running lately."""
+
+
+def progress_key(node: str, daemon: str) -> str:
+    return heartbeat_key(f"{node}/{daemon}")
+
+
+def read_progress(snapshot: Snapshot, key: str) -> LastRound | None:
+    """Return a daemon's progress, or the time of a heartbeat; None if the document is absent or invalid."""
+    try:
+        return msgspec.convert(snapshot[key].value, LastRound)
+    except msgspec.ValidationError:
+        return None
+
+
+def make_progress_writes(snapshot: Snapshot, key: str, progress: LastRound) -> dict[str, JSON]:
+    """Return the write that publishes the progress; none if the published one is good enough."""
+    old = read_progress(snapshot, key)
+    if old and old.unconfirmed == progress.unconfirmed and abs(progress.at_s - old.at_s) < REFRESH_S:
+        return {}
+    return {key: dump(progress)}
+
+
+def is_stalled(snapshot: Snapshot, node: str, daemon: str, timing: Timing) -> bool:
+    """Whether the node has written a heartbeat without a recent complete round of its ``crm`` or ``lrm``."""
+    heartbeat = read_progress(snapshot, heartbeat_key(node))
+    if heartbeat is None:
+        return False
+    progress = read_progress(snapshot, progress_key(node, daemon))
+    # The time of day may have been set back.
+    return progress is None or abs(heartbeat.at_s - progress.at_s) > timing.overdue_s
+
+
+def describe_stall(daemon: str) -> str:
+    """Return that a daemon is stalled, as a clause about its node."""
+    return f"its {daemon.upper()} completes no rounds"

@@ -1,0 +1,146 @@
+"""A service is shown as running, and a node as a standby, only while there is fresh evidence for that."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from hacore.admin.api.cluster import Planner
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.core.documents.rules import StartOrder
+from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, Read, Spawn, Transact
+from hacore.node.history.cluster_history import ClusterHistory
+from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.faults.fault_injection import TIMING
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.part_faults import ANY
+from tests.simulation.daemons.test_lasting_faults import APP, DB, OTHER, CheckedCluster, count_resets
+from tests.simulation.tracing import untraced
+
+pytestmark = [untraced, pytest.mark.thorough]
+EXPIRY_S = 2 * TIMING.monitor_s + TIMING.overdue_s
+"""The longest time for which old evidence is shown."""
+
+
+def observe(cluster: CheckedCluster, sid: str) -> str | None:
+    return cluster.checker.read_view().services[sid].observed
+
+
+def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
+    view = cluster.checker.read_view()
+    samples = list(list_state_samples(view.nodes, view.services))
+    assert (view.services[sid].observed, view.services[sid].running) == ("unknown", False)
+    assert WarningCode.REPORT_OUTDATED in cluster.list_warnings(sid)
+    assert f"it is unknown whether {sid} runs" in explain_waiting(view, ClusterHistory(), sid).short
+    assert ("hacore_service_running", [sid], False) in samples
+    assert ("hacore_service_state", [sid, view.services[sid].node, "unknown"], 1) in samples
+
+
+def fail_requests(kind: type) -> Callable[[CheckedCluster], None]:
+    return lambda cluster: cluster.sim.nodes["n1"].failing_requests.add(("lrm", kind))
+
+
+def slow_down_monitor(cluster: CheckedCluster) -> None:
+    cluster.sim.services.unresponsive.add(APP)
+
+
+def lose_publications(cluster: CheckedCluster) -> None:
+    """The LRM renews its lock, but cannot publish that the service is down."""
+    cluster.sim.defer_write = lambda _, request: (lambda _: None) if "lrm/n1" in request.writes else None
+    cluster.sim.services.crash("n1", APP, APP)
+
+
+def freeze_disk(cluster: CheckedCluster) -> None:
+    cluster.sim.nodes["n1"].hanging.add(STATE_DISK)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        pytest.param(fail_requests(Spawn), id="no_threads"),
+        pytest.param(fail_requests(Read), id="failing_reads"),
+        pytest.param(fail_requests(CollectOutcomes), id="failing_outcomes"),
+        slow_down_monitor,
+        lose_publications,
+        freeze_disk,
+    ],
+)
+def test_running_expires_and_harms_no_service(fault: Callable[[CheckedCluster], None]) -> None:
+    cluster = CheckedCluster()
+    cluster.set_rules(order=StartOrder([DB], [APP], restart=True))
+    cluster.sim.run(10)
+    assert observe(cluster, APP) == "running"
+    fault(cluster)
+    cluster.assert_never(EXPIRY_S, lambda: not cluster.operator.is_running(DB, OTHER))
+    assert_shown_as_unknown(cluster, APP)
+    assert (observe(cluster, DB), cluster.list_warnings(DB), count_resets(cluster)) == ("running", [], 0)
+
+
+@pytest.mark.parametrize("fault", [fail_requests(Spawn), slow_down_monitor])
+def test_service_is_shown_as_running_again_without_a_restart(fault: Callable[[CheckedCluster], None]) -> None:
+    cluster = CheckedCluster()
+    fault(cluster)
+    cluster.wait_until(EXPIRY_S, lambda: observe(cluster, APP) == "unknown")
+    cluster.sim.nodes["n1"].failing_requests.clear()
+    cluster.sim.services.unresponsive.clear()
+    cluster.assert_never(60, lambda: cluster.operator.find_nodes(APP) != ["n1"])
+    assert (observe(cluster, APP), cluster.list_warnings(APP), cluster.list_warnings("n1")) == ("running", [], [])
+
+
+def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:
+    cluster = CheckedCluster()
+    cluster.sim.run(5)
+    cluster.sim.services.faults.operations["n1", APP, ANY, "stop"] = "times_out"
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.sim.notify_exit(cluster.sim.nodes["n1"], APP)
+    cluster.wait_until(2, lambda: observe(cluster, APP) == "down")
+    cluster.assert_never(15, lambda: observe(cluster, APP) != "down")
+    assert cluster.list_warnings(APP) == [WarningCode.SERVICE_PROBLEM]
+
+
+def test_group_is_not_shown_as_running_while_a_start_hangs() -> None:
+    cluster = CheckedCluster("group:1")
+    cluster.sim.run(5)
+    cluster.sim.services.faults.operations["n1", "group:1", ANY, "start"] = "times_out"
+    cluster.sim.services.crash("n1", "group:1", GROUP_PARTS[-1])
+    cluster.wait_until(TIMING.monitor_s + 2, lambda: observe(cluster, "group:1") == "down")
+    assert cluster.list_warnings("group:1") == [WarningCode.SERVICE_PROBLEM]
+
+
+@pytest.mark.parametrize("offset_s", [-3600, 3600])
+def test_clock_of_the_reader_does_not_matter(offset_s: float) -> None:
+    cluster = CheckedCluster()
+    fail_requests(Spawn)(cluster)
+    cluster.sim.run(EXPIRY_S)
+    view = replace(cluster.checker.read_view(), time_of_day_s=cluster.sim.now + offset_s)
+    assert [service.observed for service in view.services.values()] == ["unknown", "running", "running"]
+
+
+def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
+    cluster = CheckedCluster(APP, DB)
+    cluster.sim.run(5)
+    assert Planner(cluster.checker.read_view().snapshot).node_down("n1").is_possible
+    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), EXPIRY_S + 1)
+    cluster.sim.run(EXPIRY_S)
+    assert cluster.list_warnings("n3") == [WarningCode.DAEMON_STALLED]
+    plan = Planner(cluster.checker.read_view().snapshot).node_down("n1")
+    assert plan.stranded == {APP: "cannot start on n3: its LRM completes no rounds"}
+    cluster.wait_until(5, lambda: not cluster.list_warnings("n3"))
+
+
+def test_evidence_costs_no_transactions() -> None:
+    cluster, keys = CheckedCluster(), list[set[str]]()
+    cluster.sim.run(20)
+
+    def record(process: SimProcess, request: object) -> None:
+        if isinstance(request, Transact) and (process.node.name, process.kind) == ("n1", "lrm"):
+            keys.append({*request.writes})
+
+    cluster.sim.before_request = record
+    cluster.assert_never(30, lambda: not cluster.operator.is_running(APP))
+    assert all("lock/agent/n1" in written for written in keys)
+    assert 0 < sum("heartbeat/n1/lrm" in written for written in keys) < len(keys) / 2
