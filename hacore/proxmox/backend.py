@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Votes
 from hacore.node.config.store_backends import StoreBackend
 from hacore.node.stores import Store
 from hacore.proxmox.pmxcfs import PmxcfsStore
@@ -97,3 +98,7 @@ class PmxcfsBackend(StoreBackend, frozen=True):
 
     def open(self, directory: Path, timeout_s: float) -> Store:
         return PmxcfsStore(Path(self.path), timeout_s)
+
+    def count_votes(self, directory: Path, nodes_by_address: Mapping[str, str]) -> Votes:
+        group = PmxcfsStore.read_process_group(Path(self.path), QUERY_TIMEOUT_S)
+        return Votes(sum(group.votes.values()), {node: group.votes[node] for node in group.pids})

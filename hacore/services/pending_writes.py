@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from hacore.core.evidence.observations import PendingWrites, Unknown
-from hacore.core.evidence.storage import RESET_ADVICE, Barriers, find_pending_writes
+from hacore.core.evidence.storage import Barriers, find_pending_writes
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import disk_flush, netlink, procfs, shared_storage
 from hacore.linux.clock import now_s
@@ -52,7 +52,7 @@ def observe_storage(
     try:
         return [*find_pending_writes(_pass_barriers(sid, server_ports, is_urgent=is_urgent, skips_flush=skips_flush))]
     except (OSError, ServiceError) as problem:
-        return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again, {RESET_ADVICE}")]
+        return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again")]
 
 
 def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool, skips_flush: bool) -> Barriers:

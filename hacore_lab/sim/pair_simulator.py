@@ -22,7 +22,7 @@ from hacore.core.daemons.takeover import (
 )
 from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.protocol import properties
-from hacore.core.protocol.requests import JSON, Committed, Conflict, PowerOff, Request, Transact
+from hacore.core.protocol.requests import JSON, Committed, Conflict, PowerOff, Request, Transact, Votes
 from hacore.core.protocol.table import Action, Row
 from hacore.core.protocol.tables import takeover_table as protocol
 from hacore_lab.sim.node_links import MAX_STATUS_S, fencing_setting
@@ -109,6 +109,10 @@ class PairSimulator(Simulator):
     def _is_excluded(self, machine: PairMachine) -> bool:
         peer = self._peers[machine]
         return peer.is_alone and peer.is_serving and self._is_linked()
+
+    def count_votes(self) -> Votes:
+        voters = [name for name, machine in self.machines.items() if machine.is_alone] or self.machines
+        return Votes(len(voters), {name: 1 for name in voters if self._can_confirm(self.machines[name])})
 
     def can_reach_store(self, node: Node) -> bool:
         machine = self.machines.get(node.name)

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
-from hacore.core.protocol.requests import Transact
+from hacore.core.protocol.requests import Transact, Votes
 from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
 from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 
@@ -136,6 +136,11 @@ class SimulatorCore(EventQueue):
     def disturb(self, node: Node, duration_s: float = 0.0) -> None:
         """Record a fault that justifies a reset of the node by itself."""
         node.disturbed_s = max(node.disturbed_s, self.now + duration_s)
+
+    def count_votes(self) -> Votes:
+        """Return the votes for the store's quorum."""
+        working = {name: 1 for name, node in self.nodes.items() if node.powered and not node.cut_off}
+        return Votes(len(self.nodes), working) if self.needs_majority else Votes()
 
     def can_reach_store(self, node: Node) -> bool:
         """Whether messages pass between the node and the store."""

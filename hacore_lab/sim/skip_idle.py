@@ -97,8 +97,7 @@ def longest_timer_s(sim: Simulator) -> float:
     services = status.get("services", {})
     heartbeats = sim.store.read((heartbeat_key(""),))
     is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
-    lrms = {node.daemons["lrm"].machine: node for node in sim.nodes.values() if "lrm" in node.daemons}
-    has_exits = any(lrm.jobs.crashes.counts_any_exit(sim.read_clock(node)) for lrm, node in lrms.items())
+    lrms = [node.daemons["lrm"].machine for node in sim.nodes.values() if "lrm" in node.daemons]
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
         lrm.jobs.retries.remembers_failures() for lrm in lrms
     )
@@ -109,12 +108,12 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.max_start_pause_s if has_pauses else 0.0,
         timing.max_start_pause_s + timing.monitor_s if _retries_part(sim) else 0.0,
         timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
-        timing.crash_window_s if has_exits else 0.0,
+        timing.crash_window_s + timing.max_start_pause_s + timing.search_s if status.get("crash_loops") else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
         timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
         timing.reboot_s if is_waiting else 0.0,
         PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in sim.services.faults.operations.values() else 0.0,
-        *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_time.is_running),
+        *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_times),
         *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
         *(LRM_START_S + 2 * timing.lock_ttl_s for node in sim.nodes.values() if not node.can_start_lrm),
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,

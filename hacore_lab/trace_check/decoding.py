@@ -22,6 +22,7 @@ from hacore.core.protocol.requests import (
     ServiceFacts,
     Snapshot,
     Unavailable,
+    Votes,
 )
 from hacore.node.trace.format import DEFAULTS, FIELDS_WITH_DEFAULTS
 
@@ -49,6 +50,7 @@ _ANSWER_TYPES: dict[str, Any] = {
     "CollectLeaseRequests": tuple[LeaseMessage, ...],
     "CollectOutcomes": tuple[Outcome, ...],
     "CollectPowerOutcomes": tuple[PowerOutcome, ...],
+    "CountVotes": Votes | None,
     "DescribeServices": dict[str, ServiceFacts],
     "FindResetReasons": tuple[str, ...],
     "FindServices": tuple[Outcome, ...],

@@ -37,7 +37,7 @@ from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_def
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
@@ -45,6 +45,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
+from hacore.node.stores.etcd_admin import count_etcd_votes
 
 
 class ClusterStatus(Struct, frozen=True):
@@ -161,7 +162,12 @@ class StatusReader:
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
         extenders = {node: peer.extended_by for node, peer in peers.items()}
-        return replace(view, extenders=extenders, etcd=self.read_health())
+        view = replace(view, extenders=extenders, etcd=self.read_health())
+        if view.etcd and view.etcd.members:
+            return replace(
+                view, votes=count_etcd_votes(view.etcd.members, PeerDirectory.of(unchecked).index_addresses())
+            )
+        return replace(view, votes=Votes()) if local and local.power else view
 
     def read_health(self) -> EtcdHealth | None:
         """Return the health of etcd, at most HEALTH_INTERVAL_S older than the last status; None for other stores."""

@@ -69,10 +69,11 @@ from hacore.core.manager.dry_run import (
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, is_from_this_boot
 from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
+from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import STATE_DISK, WHOLE, Busy, Health, Snapshot
+from hacore.core.protocol.requests import STATE_DISK, WHOLE, Busy, Health, Snapshot, Votes
 
 
 class MasterStatus(Struct, frozen=True):
@@ -289,6 +290,8 @@ class ClusterView:
     extenders: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """By node that has answered a ping: the nodes that extend its lease."""
     etcd: EtcdHealth | None = None
+    votes: Votes | None = None
+    """The votes for the store's quorum. If they are unknown, each member is assumed to have one."""
 
     @cached_property
     def snapshot(self) -> Snapshot:
@@ -417,6 +420,14 @@ class ClusterView:
         """The nodes that may hold their lock without renewing it."""
         holders = [name for name, node in self.nodes.items() if node.lock.owner == name]
         return [node for node in holders if not self.has_master or self.get_node_state(node) == "unknown"]
+
+    def advise_fencing(self, node: str, purpose: str) -> str:
+        """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
+        members = members_of(self.snapshot)
+        votes = self.votes or Votes(len(members), dict.fromkeys(members, 1))
+        if cost := explain_quorum_cost(self.snapshot, self.manager, votes, node):
+            return f"do not fence or reset {node}, because {cost}"
+        return f"{purpose}, run `hacore fencing off {node}`"
 
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""
@@ -588,7 +599,7 @@ class ClusterView:
             elif stop := self._describe_failing_stop(sid, record):
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
-                problems[sid] = _describe_problem(sid, problem, record, self.time_of_day_s)
+                problems[sid] = _describe_problem(self, sid, problem, record)
             elif record.failed_nodes:
                 problems[sid] = ProblemText(f"{sid} could not be started on {', '.join(record.failed_nodes)}")
             elif record.failed_cycles and record.state == "started":
@@ -604,7 +615,7 @@ class ClusterView:
         if not self.has_current_report(record.node):
             return None
         text = f"{sid} cannot be stopped for the shutdown of {record.node}, so the stop is retried: {problem.reason}"
-        return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {record.node}`")
+        return ProblemText(text, self.advise_fencing(record.node, "to recover it elsewhere"))
 
     @cached_property
     def lrms(self) -> dict[str, LrmStatus]:
@@ -715,18 +726,18 @@ def _describe_failed_move(sid: str, record: ServiceRecord) -> str:
     return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
 
 
-def _describe_problem(sid: str, problem: ServiceProblem, record: ServiceRecord, time_of_day_s: float) -> ProblemText:
+def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> ProblemText:
     """Return what is wrong with the service, and what hacore does about it."""
     node, reason = problem.node, problem.reason
     if problem.is_cleanup:
         text = f"{sid} has failed on {node} and cannot be stopped, so the stop is retried: {reason}"
-        return ProblemText(text, f"to recover it elsewhere, run `hacore fencing off {node}`")
+        return ProblemText(text, view.advise_fencing(node, "to recover it elsewhere"))
     if problem.next_attempt_at_s is None:
         return ProblemText(f"{sid} cannot be monitored on {node}, so it is left running and checked again: {reason}")
     if not problem.has_start_failed:
         return ProblemText(f"{sid} has failed on {node}, so it is started again: {reason.removeprefix(f'{sid}: ')}")
     where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [node])
-    wait_s = problem.next_attempt_at_s - time_of_day_s
+    wait_s = problem.next_attempt_at_s - view.time_of_day_s
     when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
     text = f"{sid} could not be started on {where}; last failure on {node}: {reason}"
     return ProblemText(text, f"next attempt {when}")

@@ -155,6 +155,8 @@ class WarningCode(StrEnum):
     """The service is in the state `error`, and is not managed."""
     SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service could not be started or monitored, or is down until its restart."""
+    CRASH_LOOP = auto(), Subject.SERVICE, Severity.WARNING
+    """The service [keeps crashing](howto/recover-service.md#crash-loops), even if it runs at this moment."""
     SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service or a part of it has failed its health check, and is restarted."""
     HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE

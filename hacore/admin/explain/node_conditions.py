@@ -14,6 +14,7 @@ from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     SOFTDOG_REPORT,
     describe_defects,
+    describe_hang,
 )
 from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import format_memory, settings_of
@@ -36,7 +37,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is not online", remedy)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         problem = f"{name} is stopping its services for a shutdown, so they may be down"
-        remedy = f"if that does not end, fix the stop that fails, or run `hacore fencing off {name}`"
+        remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")
         yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
     if node.member:
         yield from _check_defects(view, name)
@@ -56,17 +57,21 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
 
 def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     """Yield what keeps a node from working, although it may be online."""
+    remedies = []
+    reason = view.manager.spared.get(name)
+    sparing = f"; {name} is not fenced, because {reason}" if reason else ""
+    has_services = any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values())
+    hangs = HANGS_REPORT.read(view.snapshot, name)
+    if has_services and (hangs or reason):
+        remedies.append(view.advise_fencing(name, "to recover its services elsewhere now"))
     if defect := describe_defects(view.snapshot, name):
-        problem = f"{name} cannot run services, because {defect}"
-        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "run `hacore doctor` there")
+        problem = f"{name} cannot run services, because {defect}{sparing}"
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "; ".join(["run `hacore doctor` there", *remedies]))
     if not view.is_online(name):
         return
-    if not defect and (hangs := HANGS_REPORT.read(view.snapshot, name)):
-        problem = f"services on {name} may be down, because {' and '.join(hangs.values())}"
-        remedy = "check its storage"
-        if any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values()):
-            remedy += f"; to recover them elsewhere now, run `hacore fencing off {name}`"
-        yield Condition(WarningCode.NODE_HANGING, name, problem, remedy)
+    if hangs and not defect:
+        problem = f"services on {name} may be down, because {' and '.join(map(describe_hang, hangs))}{sparing}"
+        yield Condition(WarningCode.NODE_HANGING, name, problem, "; ".join(["check its storage", *remedies]))
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
             problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"

@@ -23,6 +23,7 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
+from hacore.core.manager.remedies import find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, find_awaited_stops
 from hacore.core.protocol.tables.service_table import SERVICE
 
@@ -40,6 +41,11 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     yield from state_obstacles
     if not state_obstacles:
         yield from _check_start(view, sid, service)
+    if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
+        problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes}); the first cause was: {loop.first_cause}"
+        pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
+        outlook = f"its start waits {pause_s:g} s" if loop.is_down else f"this ends after a run of {stable_s:g} s"
+        yield Condition(WarningCode.CRASH_LOOP, sid, problem, f"{outlook}; see `hacore logs {sid}`")
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
         yield from _check_members(sid, service)
@@ -205,12 +211,12 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
     elif busy and is_request_open:
         problem = f"{left_alone} until its {busy.operation} has ended"
-        reset = f"`hacore fencing off {service.node}` resets that node, and recovers its services"
-        remedy = f"if dpkg asks a question there, answer it; if it hangs, {reset}" if busy.is_upgrade else ""
+        reset = view.advise_fencing(service.node, "if it hangs")
+        remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
         yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
     elif record and record.failed_stops:
         problem = f"{sid} cannot be stopped on {service.node}, so the stop is retried: {service.last_failure}"
-        remedy = f"to recover it elsewhere, run `hacore fencing off {service.node}`"
+        remedy = view.advise_fencing(service.node, "to recover it elsewhere")
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, remedy)
     elif failure:
         remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
@@ -316,7 +322,7 @@ def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator
     record = view.manager.services[sid]
     if record.state == "migrate" and record.cancellation:
         problem = f"the move of {sid} to {record.target} is being aborted, because {record.cancellation}"
-        remedy = f"if that hangs, `hacore fencing off {record.node}` recovers all services of {record.node}"
+        remedy = view.advise_fencing(record.node, f"if that hangs, to recover all services of {record.node}")
         yield Condition(WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy)
     is_recent = sid in view.manager.failures.get(record.failed_target, ())
     if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):

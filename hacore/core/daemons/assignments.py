@@ -13,6 +13,7 @@ from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     UNREADABLE,
     Admitted,
+    CrashLoop,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -30,6 +31,7 @@ MAX_PROBES = 4
 """How many routine probes, or searches for second copies, run at the same time."""
 MAX_CHECKS = 256
 """How many checks may have a worker. The host lets them wait for their turn, so that they need no rounds."""
+_NO_CRASHES = CrashLoop()
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})
 
 
@@ -161,14 +163,7 @@ class NodeDuties:
         return policy == "freeze" or (policy == "conditional" and "reboot" in signals)
 
     def make_job(
-        self,
-        sid: str,
-        record: ServiceRecord,
-        *,
-        executed: bool,
-        tries: int,
-        restart: bool = False,
-        crash_looping: bool = False,
+        self, sid: str, record: ServiceRecord, *, executed: bool, tries: int, restart: bool = False
     ) -> Job | None:
         """The job for a record; None if its state needs none, or if the service is no longer configured.
 
@@ -197,7 +192,6 @@ class NodeDuties:
             tries=tries,
             version=resource.version,
             restart=restart,
-            crash_looping=crash_looping,
             released_by=() if is_watch else tuple(record.released_by),
             is_recovered=record.recovered,
             shared_storage=resource.shared_storage,
@@ -361,12 +355,13 @@ class StatusChanges:
     health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
     start_ids: dict[str, str] = field(default_factory=dict)
     side_effects: dict[str, list[str]] = field(default_factory=dict)
+    crash_loops: dict[str, CrashLoop] = field(default_factory=dict)
 
     @property
     def has_news(self) -> bool:
         """Whether a write is due. The other fields change together with a result."""
         reports = self.exits, self.problems, self.busy, self.cleared, self.health, self.side_effects
-        return any((self.results, self.start_ids, *reports))
+        return any((self.results, self.crash_loops, self.start_ids, *reports))
 
     def get_version(self, sid: str, duties: NodeDuties) -> int:
         """Return an entry of ``LrmStatus.versions``, published or not."""
@@ -378,6 +373,12 @@ class StatusChanges:
 
     def get_health(self, request_id: str, duties: NodeDuties) -> Mapping[str, Health]:
         return self.health.get(request_id, duties.lrm_status.health.get(request_id, {}))
+
+    def get_crash_loop(self, sid: str, duties: NodeDuties) -> CrashLoop:
+        """Return the service's crashes in a row, published or not, including those on its earlier nodes."""
+        record, known = duties.status.services.get(sid), duties.status.crash_loops.get(sid, _NO_CRASHES)
+        id_ = record.request_id if record else ""
+        return self.crash_loops.get(id_, duties.lrm_status.crash_loops.get(id_, known))
 
     def record_result(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
         """Keep an outcome for the master, unless it is the same as before."""
@@ -472,6 +473,7 @@ class StatusChanges:
             holders={id_: node for id_, node in sorted((old.holders | self.holders).items()) if id_ in results},
             not_running=sorted(results.keys() & {*old.not_running, *self.not_running}),
             versions={sid: versions[sid] for sid, _ in local if versions.get(sid)},
+            crash_loops={id_: loop for id_, loop in (old.crash_loops | self.crash_loops).items() if id_ in named},
             exits={key: count for key, count in exits if key.partition("/")[0] in duties.resources},
             problems={sid: problem for sid, problem in problems if problem and not _runs_elsewhere(sid, duties)},
             side_effects={sid: side_effects[sid] for sid, _ in local if side_effects.get(sid)},

@@ -11,13 +11,14 @@ from typing import ClassVar
 from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.core.daemons.defects import LrmWatch
 from hacore.core.daemons.shutdown import Departure
-from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import read_checks
+from hacore.core.manager.remedies import find_lasting_failures
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.catalog import TABLES
@@ -40,6 +41,7 @@ from hacore.core.protocol.requests import (
     CollectLeaseRequests,
     CollectPowerOutcomes,
     Committed,
+    CountVotes,
     DescribeServices,
     Document,
     EmitEvent,
@@ -143,7 +145,7 @@ class NodeWatch:
         switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
-        timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting)
+        timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting | find_lasting_failures(snapshot))
         return NodeObservations(
             online=online,
             departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
@@ -423,7 +425,10 @@ class Crm(Daemon):
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
-        observations = self.watch.observations = self._observe_nodes(snapshot)
+        observations = self._observe_nodes(snapshot)
+        if self._is_master and self._may_fence_live_node(snapshot):
+            observations = replace(observations, votes=(yield from ask(CountVotes())))
+        self.watch.observations = observations
         if not self._is_master:
             self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
         if not self._is_master or has_pending_work(snapshot):
@@ -440,6 +445,12 @@ class Crm(Daemon):
         else:
             decisions.latest = NO_DECISION
         decisions.basis = basis
+
+    def _may_fence_live_node(self, snapshot: Snapshot) -> bool:
+        """Whether a decision may need the votes, which cost requests to all members of the store."""
+        keys = (report.key(node) for node in members_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
+        resources = self.decisions.cache.resources(snapshot).values()
+        return any(snapshot[key].value for key in keys) or any(resource.fence_if_stuck for resource in resources)
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
         tables, cache = self.decisions.tables, self.decisions.cache

@@ -8,11 +8,14 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from msgspec.structs import replace as changed
+
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.core.daemons.shutdown import ShutdownStops
 from hacore.core.daemons.start_gate import NodeChecks, StartGate
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import ServiceRecord, member_key
+from hacore.core.documents.schema import CrashLoop, ServiceRecord, member_key
+from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
@@ -94,37 +97,39 @@ class RunningJobs:
         self.kept.clear()
 
 
-class CrashWindow:
-    """The unexpected exits that one LRM has found, and that still count towards ``crash_limit``.
+class CrashCounter:
+    """Counts the unexpected exits that one LRM finds, and ends the count after a stable run.
 
-    The time that workers and health checks need does not count towards ``crash_window_s``. Otherwise a service that is
-    slow to fail or to recover would be restarted on one node for ever.
+    The count is in the documents, because it must follow the service to its next node. Only the times are local.
     """
 
-    def __init__(self, timing: Timing) -> None:
-        self._timing = timing
+    def __init__(self, timing: Timing, changes: StatusChanges) -> None:
+        self._timing, self._changes = timing, changes
         self.watched: set[str] = set()
         """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
-        self._expiries_s: dict[str, list[float]] = {}
-        """By service: until when each exit counts."""
-        self._spawned_s: dict[str, float] = {}
-        """By service: when its last worker was started."""
+        self._since_s: dict[str, float] = {}
+        """By service: when it was last started here, or found to have crashed."""
 
-    def counts_any_exit(self, now_s: float) -> bool:
-        return any(self._list_counted(sid, now_s) for sid in self._expiries_s)
-
-    def is_looping(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
-        """Whether the service's next exit reaches ``crash_limit``."""
-        return len(self._list_counted(sid, now_s)) + 1 >= self._get_limit(sid, duties)
+    def add_limits(self, job: Job, duties: NodeDuties) -> Job:
+        """Return the job with the consequences of one more crash."""
+        if job.state == "watch" and job.sid not in self.watched:
+            return replace(job, is_exit_expected=True)
+        crashes = self._changes.get_crash_loop(job.sid, duties).crashes
+        is_at_limit = (crashes + 1) % self._get_limit(job.sid, duties) == 0
+        return replace(job, crash_looping=is_at_limit, is_repair_paused=crashes >= remedies.MAX_QUICK_REPAIRS)
 
     def _get_limit(self, sid: str, duties: NodeDuties) -> int:
         return duties.resource_or_default(sid).crash_limit or self._timing.crash_limit
 
-    def _list_counted(self, sid: str, now_s: float) -> list[float]:
-        return [expiry_s for expiry_s in self._expiries_s.get(sid, ()) if now_s < expiry_s]
+    def is_start_paused(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
+        """Whether the job would start its service too soon after a crash."""
+        loop = self._changes.get_crash_loop(job.sid, duties)
+        return job.state == "started" and loop.is_down and waited_s < remedies.find_restart_pause_s(loop, self._timing)
 
-    def record_start(self, sid: str, round_start_s: float) -> None:
-        self._spawned_s[sid] = round_start_s
+    def is_upkeep_paused(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the pause since the last start still lasts. A job of the upkeep finds a crash and starts at once."""
+        pause_s = remedies.find_restart_pause_s(self._changes.get_crash_loop(sid, duties), self._timing)
+        return now_s - self._since_s.get(sid, -inf) < pause_s
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> bool:
         """Count an unexpected exit if the job has found one, and return whether it has."""
@@ -132,31 +137,35 @@ class CrashWindow:
         restarted = outcome.code == "success" and (was_restored or outcome.failed_member != "")
         is_intended = job.restart or outcome.holder
         found_down = job.state == "watch" and outcome.code in {"down", "failed"} and not is_intended
-        if found_down or restarted or outcome.started:
-            self._leave_out_worker(job.sid, now_s)
         has_crashed = (found_down or restarted) and job.sid in self.watched
-        if has_crashed:
-            self._count_exit(job, outcome, self._get_limit(job.sid, duties), now_s)
         is_own_stop = job.state in {"relocate", "request_stop"}  # even a stop that fails may end a part
         if is_own_stop or outcome.busy:  # a backup removes its lock before it starts the service again
             self.watched.discard(job.sid)
         else:
             self.watched.add(job.sid)
+        if job.state in {"started", "watch"}:
+            self._follow_run(outcome, duties, now_s, has_crashed=has_crashed)
+        else:
+            self._since_s.pop(job.sid, None)
         return has_crashed
 
-    def _leave_out_worker(self, sid: str, now_s: float) -> None:
-        """Extend the window by the time of the worker that has just ended."""
-        if sid in self._expiries_s:
-            self._expiries_s[sid] = [expiry_s + now_s - self._spawned_s[sid] for expiry_s in self._expiries_s[sid]]
-
-    def _count_exit(self, job: Job, outcome: Outcome, limit: int, now_s: float) -> None:
-        """Count an exit, or begin again after the one that has reached the limit."""
-        expiry_s = now_s + self._timing.crash_window_s + (limit - 1) * outcome.detection_s
-        self._expiries_s[job.sid] = [] if job.crash_looping else [*self._list_counted(job.sid, now_s), expiry_s]
-
-    def forget_all(self) -> None:
-        self.watched.clear()
-        self._expiries_s.clear()
+    def _follow_run(self, outcome: Outcome, duties: NodeDuties, now_s: float, *, has_crashed: bool) -> None:
+        sid, runs = outcome.sid, outcome.code == "success"
+        loop = known = self._changes.get_crash_loop(sid, duties)
+        run_s = now_s - self._since_s.setdefault(sid, now_s)
+        if has_crashed or outcome.started:
+            self._since_s[sid] = now_s
+        if has_crashed:
+            cause = outcome.problem.reason if outcome.problem else f"{outcome.failed_member or sid} has exited"
+            loop = remedies.add_crash(loop, cause, run_s, self._get_limit(sid, duties))
+            loop = changed(loop, is_down=not runs)
+        elif outcome.started or (runs and loop.is_down):
+            loop = changed(loop, is_down=False)
+        # Without the time that its health check needs, a service that is slow to fail would seem stable each time.
+        elif runs and run_s - outcome.detection_s >= remedies.find_stable_run_s(loop, self._timing):
+            loop = CrashLoop()
+        if loop != known and sid in duties.status.services:
+            self._changes.crash_loops[duties.status.services[sid].request_id] = loop
 
 
 class FailedStops(NamedTuple):
@@ -265,7 +274,7 @@ class JobQueue:
         self.start_gate = StartGate(self.node_checks, self.changes)
         self.workers = RunningJobs(timing.monitor_s)
         self.retries = Retries(timing)
-        self.crashes = CrashWindow(timing)
+        self.crashes = CrashCounter(timing, self.changes)
         self.backlog = Backlog()
         self.stops = ShutdownStops()
         self.upkeep_job: Job | None = None
@@ -363,7 +372,7 @@ class JobQueue:
     def record_kill(self) -> None:
         """Forget all workers and their outcomes, and check the services as soon as the node is guarded again."""
         self.workers.forget_all()
-        self.crashes.forget_all()
+        self.crashes = CrashCounter(self.timing, self.changes)
         self._confirmed_until_s.clear()
         self.changes.forget_outcomes()
         self.start_gate = StartGate(self.node_checks, self.changes)
@@ -407,6 +416,7 @@ class JobQueue:
             and self.node_checks.are_passing(sid)
             and not workers.is_busy(sid)
             and not self.retries.is_stop_paused(sid, Purpose.UPKEEP.make_request_id(sid), now_s)
+            and not self.crashes.is_upkeep_paused(sid, duties, now_s)
             and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
@@ -441,6 +451,7 @@ class JobQueue:
                 job = replace(job, is_target_overdue=True)
                 awaits_target = False
             is_delayed = awaits_target or duties.awaits_dependents(job, now_s - since_s)
+            is_delayed = is_delayed or self.crashes.is_start_paused(job, duties, now_s - since_s)
             if self.start_gate.must_wait(job, duties, now_s - since_s):
                 self.backlog.early.add(sid)
                 self.workers.kept.discard(sid)
@@ -469,11 +480,8 @@ class JobQueue:
         if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
             return None
         tries = len(self.retries.failed_starts_s.get(record.request_id, ()))
-        looping = self.crashes.is_looping(sid, duties, now_s)
-        job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart, crash_looping=looping)
-        if job and job.state == "watch" and sid not in self.crashes.watched:
-            return replace(job, is_exit_expected=True, crash_looping=False)
-        return job
+        job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart)
+        return job and self.crashes.add_limits(job, duties)
 
     def _is_check_due(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
         interval_s = self.timing.monitor_s
@@ -516,7 +524,6 @@ class JobQueue:
         if job.optional_members:
             job = replace(job, max_start_pause_s=self.timing.max_start_pause_s)
         self.workers.record_start(job, round_start_s)
-        self.crashes.record_start(job.sid, round_start_s)
         self.stops.record_start(job)
         self._job_versions[job.sid] = job.version
         return job

@@ -247,7 +247,7 @@ class Lrm(Daemon):
         """Return the prefixes of the documents to read."""
         keys = [STATUS, RESOURCES, SETTINGS, MEMBERS, PEERS, lrm_key(""), agent_lock_key(""), heartbeat_key("")]
         keys += [ADMITTED, RULES, PRESENCE_REPORT.key(self.node), COPIES_REPORT.key(self.node)]
-        keys += [DEFECTS_REPORT.prefix, HANGS_REPORT.prefix, machine_key(self.node)]
+        keys += [DEFECTS_REPORT.key(self.node), HANGS_REPORT.key(self.node), machine_key(self.node)]
         if self.jobs.node_checks.checks or self.snapshot[CHECKS_REPORT.key(self.node)].value:
             keys.append(CHECKS_REPORT.prefix)
         return tuple(keys)

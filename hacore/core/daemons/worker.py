@@ -119,6 +119,10 @@ class Worker(StateMachine):
         is_routine_repair = self.observation.is_repairable and not self.observation.failed_member
         return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
 
+    def _is_repairable(self) -> bool:
+        is_paused = self.job.is_repair_paused and self.observation.failed_member != ""
+        return self.observation.is_repairable and not is_paused
+
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
 
@@ -138,7 +142,7 @@ class Worker(StateMachine):
         protocol.CRASH_LOOPING: lambda worker: worker._is_crash_looping(),
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
-        protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
+        protocol.REPAIRABLE: lambda worker: worker._is_repairable(),
         protocol.BUSY: lambda worker: worker.observation.busy is not None,
         protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
         protocol.URGENT: lambda worker: worker.job.is_urgent and not worker._is_upgrading(),

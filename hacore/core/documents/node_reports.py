@@ -45,7 +45,7 @@ from hacore.core.documents.schema import (
     static_stats_of,
 )
 from hacore.core.protocol.durations import Timing, start_pause_s
-from hacore.core.protocol.requests import JSON, Health, Snapshot
+from hacore.core.protocol.requests import JSON, STATE_DISK, Health, Snapshot
 
 T = TypeVar("T")
 
@@ -158,8 +158,10 @@ CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dic
 """The results of the node checks, by name."""
 DEFECTS_REPORT: NodeReport[dict[str, str]] = NodeReport("defects/", dict[str, str])
 """Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
-HANGS_REPORT: NodeReport[dict[str, str]] = NodeReport("hangs/", dict[str, str])
-"""What hangs on the node now, by service or STATE_DISK. If a hang lasts, it becomes a defect."""
+HANG = "hang"
+"""The entry of that report for an overdue hang that concerns all services of the node."""
+HANGS_REPORT: NodeReport[dict[str, bool]] = NodeReport("hangs/", dict[str, bool])
+"""What hangs on the node now, a service's job or STATE_DISK, and whether that has lasted for ``hang_limit_s``."""
 DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
@@ -348,6 +350,11 @@ def find_problem(
 def describe_defects(snapshot: Snapshot, node: str) -> str:
     """Return why the node cannot run services, as a clause about it; "" if it can. Raises DocumentError."""
     return " and ".join(DEFECTS_REPORT.read(snapshot, node).values())
+
+
+def describe_hang(subject: str) -> str:
+    """Return a key of the report of hangs as a clause about the node."""
+    return "the disk with its state does not answer" if subject == STATE_DISK else f"an operation on {subject} hangs"
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:

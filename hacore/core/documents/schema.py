@@ -221,7 +221,7 @@ class ServiceConfig(msgspec.Struct):
     priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
     crash_limit: Annotated[
-        int, Setting("Try another node at the Nth crash within crash_window_s; 0 for timing.crash_limit.", minimum=0)
+        int, Setting("Try another node at each Nth crash in a row; 0 for timing.crash_limit.", minimum=0)
     ] = 0
     config: dict[str, Any] = {}
     """The settings of the service's type."""
@@ -365,7 +365,20 @@ class NodeFailure(NamedTuple):
 
     node: str
     sid: str = ""
-    """The service that could not be started or moved there, or a check; "" if the node was offline or fenced."""
+    """The service that could not be started or moved there, a check, or a fault; "" if the node was offline."""
+
+
+class CrashLoop(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The crashes of a service since its last stable run, on any node: see hacore.core.manager.remedies."""
+
+    crashes: int = 0
+    first_cause: str = ""
+    longest_run_s: int = 0
+    """The longest run between two of these crashes."""
+    is_looping: bool = False
+    """False after a single crash, unless that has reached ``crash_limit``."""
+    is_down: bool = False
+    """Whether no start has followed the last crash yet."""
 
 
 class Status(msgspec.Struct, omit_defaults=True):
@@ -399,6 +412,14 @@ class Status(msgspec.Struct, omit_defaults=True):
     """By required service that runs: its ``LrmStatus.start_ids`` on each node. See hacore.core.manager.dependencies."""
     dependent_stops: dict[str, str] = {}
     """By service that must stop before it may run again: the required service whose run has ended."""
+    crash_loops: dict[str, CrashLoop] = {}
+    """By service that has crashed since its last stable run."""
+    spared: dict[str, str] = {}
+    """By node with a defect or an overdue hang: why it is not fenced."""
+
+    def list_crashing(self) -> frozenset[str]:
+        """The services that are in a crash loop."""
+        return frozenset(sid for sid, loop in self.crash_loops.items() if loop.is_looping)
 
     def online_nodes(self) -> list[str]:
         """The nodes on which services may be placed."""
@@ -446,6 +467,8 @@ class LrmStatus(msgspec.Struct):
     """By service that others require: a text that changes with each of its starts here."""
     side_effects: dict[str, list[str]] = {}
     """By service: what has appeared on this node during its starts. See hacore.core.documents.unowned."""
+    crash_loops: dict[str, CrashLoop] = {}
+    """By request id: a change of the service's entry in ``Status.crash_loops``."""
 
     def is_paused(self, sid: str) -> bool:
         """Whether the service is locked by an operation outside hacore, and does not run."""
@@ -694,6 +717,8 @@ class StatusSummary(msgspec.Struct):
     disarm: Any = None
     failures: dict[str, dict[str, int]] = {}
     replicas: dict[str, list[str]] = {}
+    crash_loops: dict[str, CrashLoop] = {}
+    spared: dict[str, str] = {}
 
 
 T = TypeVar("T")

@@ -18,7 +18,6 @@ from typing import NamedTuple
 
 from hacore.core.evidence.observations import PendingWrites
 
-RESET_ADVICE = "or reset this node with `hacore fencing off NODE`"
 MAX_SUSPECTS = 8
 
 
@@ -46,4 +45,4 @@ def find_pending_writes(barriers: Barriers) -> list[PendingWrites]:
         suspects = ", ".join(barriers.disks[:MAX_SUSPECTS]) or "its storage"
         places.append(f"in io_uring, whose requests outlast their process, possibly to {suspects}")
     places += (f"to {peer}, in a closed connection that hacore cannot abort" for peer in barriers.unsent_to)
-    return [PendingWrites(f"it may have pending writes {it}; reconnect the storage, {RESET_ADVICE}") for it in places]
+    return [PendingWrites(f"it may have pending writes {it}; reconnect the storage") for it in places]

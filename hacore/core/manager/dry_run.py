@@ -308,6 +308,7 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
     observations = NodeObservations(overcome_failures=status.node_failures())
     view = RoundState.from_snapshot("", snapshot, observations)
     returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
+    returning -= view.placement.crashing
     better = {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
         for sid, record in status.services.items()

@@ -32,6 +32,7 @@ from hacore.core.manager.commands import find_due_stops
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.placement.selection import rebalance
+from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import Lock, agent_lock_key
@@ -134,7 +135,9 @@ def run_round(round_state: RoundState) -> Decision:
         round_state.count_failing_checks()
     _update_records(round_state)
     _note_replicas(round_state)
+    round_state.status.crash_loops = collect_crash_loops(round_state.status, round_state.resources, round_state.lrms)
     commands.drain(round_state)
+    round_state.judge_faults()
     commands.forget_awaited_nodes(round_state)
     disarm_steps.step(round_state)
     round_state.note_moves()
@@ -180,9 +183,10 @@ def _note_replicas(round_state: RoundState) -> None:
 
 def _rebalance(round_state: RoundState) -> None:
     """Command the move that evens out the load, if the imbalance has lasted long enough. Happens once per round."""
-    if not round_state.settings.rebalance or round_state.has_outdated_usage():
-        return
     status = round_state.status
+    # A service in a crash loop keeps changing its node, and each change would call for the move of a healthy one.
+    if not round_state.settings.rebalance or round_state.has_outdated_usage() or status.list_crashing():
+        return
     held = {sid for sid, record in status.services.items() if record.is_move_held}
     imbalanced_rounds, move = rebalance(
         round_state.settings,

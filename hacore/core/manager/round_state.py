@@ -8,7 +8,7 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import DEFECTS_REPORT, has_outdated_report
+from hacore.core.documents.node_reports import has_outdated_report
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
     ADMITTED,
@@ -33,11 +33,12 @@ from hacore.core.documents.schema import (
     working_copy,
 )
 from hacore.core.documents.unowned import Unowned
+from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.core.manager.placement.capacity import Budget
 from hacore.core.manager.placement.filters import Placement, may_be_evicted
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot
+from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
 
@@ -73,6 +74,8 @@ class NodeObservations:
     """Failures after which the node has been online for so long that they no longer count."""
     failing_checks: frozenset[NodeFailure] = frozenset()
     """The node checks that are failing on online nodes."""
+    votes: Votes | None = None
+    """The votes for the store's quorum; None if they are unknown."""
     elected: bool = False
     """Whether this CRM has become master in this round."""
     repeated: bool = False
@@ -119,6 +122,8 @@ class RoundState:
     """This round's command to each service, until a row takes it."""
     fence_commands: dict[str, Command] = field(default_factory=dict)
     """This round's commands to fence a node."""
+    faulty: set[str] = field(default_factory=set)
+    """The nodes that count as lost because of a defect or a hang: see :meth:`judge_faults`."""
     disarm_command: Command | None = None
     """This round's command to disarm or to arm, until a row takes it."""
     powered_off: set[str] = field(default_factory=set)
@@ -191,8 +196,34 @@ class RoundState:
         return self._placement
 
     def status_for_placement(self) -> Status:
-        """Return the status as if the nodes whose fencing is requested were already marked."""
-        return replace(self.status, nodes=self.status.nodes | dict.fromkeys(self.fence_commands, "fence"))
+        """Return the status as if the nodes that are about to be fenced were already marked."""
+        doomed = (*self.fence_commands, *sorted(self.faulty))
+        return replace(self.status, nodes=self.status.nodes | dict.fromkeys(doomed, "fence"))
+
+    def judge_faults(self) -> None:
+        """Decide which nodes count as lost because of their faults, and publish why the others do not."""
+        faults = {node: remedies.find_faults(self.snapshot, node) for node in sorted(self.status.nodes)}
+        # Fencing resets no node whose lock has ended, or that is marked already.
+        harmless = self.observations.expired | {node for node in faults if self.node_state(node) == "fence"}
+        self.faulty = {node for node in harmless if faults.get(node)}
+        at_risk = {node: kinds for node, kinds in faults.items() if node not in harmless}
+        for failure in remedies.list_failures(self.snapshot, at_risk):
+            if failure not in self.status.node_failures():
+                self.add_failure(*failure)
+        self.status.spared = {}
+        for node in filter(at_risk.get, at_risk):
+            status, votes = self.status_for_placement(), self.observations.votes
+            if reason := remedies.explain_sparing(self.snapshot, status, self.resources, votes, node):
+                self.status.spared[node] = reason
+            else:
+                self.faulty.add(node)
+        if self.faulty:
+            self.invalidate_nodes()
+
+    def is_needed_for_quorum(self, node: str) -> bool:
+        """Whether the store is known to need the node."""
+        votes = self.observations.votes or Votes()
+        return remedies.explain_quorum_cost(self.snapshot, self.status_for_placement(), votes, node) != ""
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.
@@ -209,7 +240,7 @@ class RoundState:
     def node_condition(self, node: str) -> NodeCondition:
         """The current condition of a node."""
         if node not in self._conditions:
-            is_defective = bool(DEFECTS_REPORT.read(self.snapshot, node))
+            is_defective = node in self.faulty
             state, must_fence = self.node_state(node), is_defective or node in self.fence_commands
             condition = NodeCondition(
                 online=state == "online" and not must_fence,

@@ -112,7 +112,8 @@ class ServiceStep:
             return record.node  # for most services in most rounds
         placement = self.round_state.placement
         can_start = placement.can_start_again(self.sid)
-        node = choose(strategy, self.sid, record, placement, failback=self.resource.failback and can_start)
+        failback = self.resource.failback and can_start and self.sid not in placement.crashing
+        node = choose(strategy, self.sid, record, placement, failback=failback)
         if (strategy, node) == ("stay", "") and record.request_id in self.condition.lrm.not_running:
             node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
         would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
@@ -178,7 +179,9 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
     table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
-    table.FENCE_IF_STUCK: lambda case: case.resource.fence_if_stuck,
+    table.FENCE_IF_STUCK: lambda case: (
+        case.resource.fence_if_stuck and not case.round_state.is_needed_for_quorum(case.old.node)
+    ),
     table.ANSWERED: lambda case: case.answer != "",
     table.START_RECORDED: lambda case: (
         case.old.running and not (case.old.failed_nodes or case.old.failed_cycles or case.old.released_by)
@@ -357,7 +360,8 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        if not case.verb and not case.depends_on_reports and not case.is_move_paused():
+        depends_on_votes = case.resource.fence_if_stuck
+        if not (case.verb or case.depends_on_reports or depends_on_votes or case.is_move_paused()):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)

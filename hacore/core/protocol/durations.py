@@ -195,9 +195,9 @@ class Timing:
     max_start_pause_s: float = 60.0
     """The longest pause before a failed start, stop or move is tried again."""
     crash_limit: int = 3
-    """This many unexpected exits of a service within ``crash_window_s`` count as a failed start on that node."""
+    """This many unexpected exits of a service in a row count as a failed start on its node."""
     crash_window_s: float = 300.0
-    """For how long an unexpected exit counts."""
+    """After a run of this length, earlier exits no longer count. A crash loop with short runs ends sooner."""
     idle_rounds: int = 60
     """After this many rounds with nothing to do an LRM releases its lock and watchdog."""
     master_idle_rounds: int = 90

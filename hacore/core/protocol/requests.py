@@ -328,6 +328,8 @@ class Job:
     """Whether an operator has requested a restart since the service was started here."""
     crash_looping: bool = False
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
+    is_repair_paused: bool = False
+    """Whether the service has crashed so often in a row that a failed member must not be restarted at once."""
     is_exit_expected: bool = False
     """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True
@@ -714,6 +716,20 @@ class DescribeServices(Request[Mapping[str, ServiceFacts]]):
     """The facts of each service that is configured or has a record, from its driver. Answered without waiting."""
 
     snapshot: Snapshot = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Votes:
+    """The votes for the store's quorum. A store that depends on no node has none."""
+
+    total: int = 0
+    working: Mapping[str, int] = field(default_factory=dict)
+    """The votes that count now, by the name of their node, or of another machine such as a witness."""
+
+
+@dataclass(frozen=True, slots=True)
+class CountVotes(Request[Votes | None]):
+    """The votes as counted in the last few seconds; None if there is no such count. Answered without waiting."""
 
 
 @dataclass(frozen=True, slots=True)

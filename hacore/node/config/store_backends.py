@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.durations import PRESETS, CallTimeout
+from hacore.core.protocol.requests import Votes
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins
+
+if TYPE_CHECKING:
+    from hacore.node.stores.etcd import EtcdStore
 
 SYSFS = Path("/sys")
 
@@ -52,6 +57,10 @@ class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def exists(self, directory: Path) -> bool:
         """Whether there is a store. Also true if that cannot be determined without a call to it."""
         return True
+
+    def count_votes(self, directory: Path, nodes_by_address: Mapping[str, str]) -> Votes:
+        """Return the votes for the quorum; by default the store depends on no node. May wait. Raises StoreError."""
+        return Votes()
 
     def identify_place(self, directory: Path) -> tuple[str, list[str], str]:
         """Return what distinguishes a node from its clones: the firmware's id, the MAC addresses and the directory."""
@@ -128,6 +137,12 @@ class EtcdBackend(StoreBackend, frozen=True):
             return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:
             raise StoreError(str(problem)) from None
+
+    def count_votes(self, directory: Path, nodes_by_address: Mapping[str, str]) -> Votes:
+        from hacore.node.stores.etcd_admin import CALL_TIMEOUT_S, check_voters, count_etcd_votes
+
+        with closing(cast("EtcdStore", self.open(directory, CALL_TIMEOUT_S))) as store:
+            return count_etcd_votes(check_voters(store.gateway), nodes_by_address)
 
     def for_metrics(self) -> EtcdBackend:
         """Return this backend with the user for metrics, if there is one."""

@@ -9,13 +9,14 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from hacore.core.documents.node_reports import describe_defects, find_last_reason
+from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_rule, rules_of
 from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import machine_of
+from hacore.core.manager.remedies import find_faults
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import (
@@ -167,8 +168,8 @@ def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
         return ""
     if "FENCE_IF_STUCK" in facts:
         return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
-    if defect := describe_defects(snapshot, _get_source(change)):
-        return f"because {defect}"
+    if faults := find_faults(snapshot, _get_source(change)):
+        return "because " + " and ".join(faults.values())
     is_requested = any(command.text == f"fence {_get_source(change)}" for command in commands_of(snapshot).queue)
     return "because an operator requested it" if is_requested else ""
 

@@ -18,13 +18,21 @@ from hacore.core.documents.schema import SETTINGS, dump, settings_of
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.protocol.locks import Lock
-from hacore.core.protocol.requests import CollectPowerOutcomes, DescribeServices, PowerOff, PowerOutcome, Snapshot
+from hacore.core.protocol.requests import (
+    CollectPowerOutcomes,
+    CountVotes,
+    DescribeServices,
+    PowerOff,
+    PowerOutcome,
+    Snapshot,
+)
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.node.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
-from hacore.node.runtime.lease_messages import LeaseServer
+from hacore.node.runtime.lease_messages import LeaseServer, PeerDirectory
 from hacore.node.runtime.timing_watch import TimingWatch
 from hacore.services.registry import describe_service
 
@@ -53,9 +61,13 @@ class CrmHost(DaemonHost[Crm]):
             crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
         )
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
+        self.votes = VoteCounter(
+            lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
+        )
         self.handlers |= self.peers.handlers
         self.handlers |= {
             DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
+            CountVotes: lambda _: self.votes.get_recent(),
             PowerOff: self.fencing.power_off,
             CollectPowerOutcomes: self.fencing.collect_outcomes,
         }

@@ -87,6 +87,10 @@ class PeerDirectory(msgspec.Struct, frozen=True):
                     listeners[node] = msgspec.convert(document.value, Listener)
         return cls(PeerKeys.derive(secret), listeners)
 
+    def index_addresses(self) -> dict[str, str]:
+        """Return the nodes by their addresses."""
+        return {it: node for node, listener in self.listeners.items() for it in listener.addresses if it != LOOPBACK}
+
     @classmethod
     def load(cls, home: Path) -> PeerDirectory:
         """Return the copy in a node's state directory, or in its MONITOR_DIRECTORY; empty if it cannot be read."""

@@ -1,4 +1,4 @@
-"""Lists and changes the members of an etcd cluster.
+"""Lists, checks and changes the members of an etcd cluster.
 
 Each change reads the state and does what is missing, so it can be repeated after an interruption or a lost answer.
 """
@@ -7,14 +7,19 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import cycle
 from typing import Any, NamedTuple, TypeAlias, TypeVar
+from urllib.parse import urlsplit
 
+from hacore.core.evidence.observations import EtcdMemberHealth
+from hacore.core.protocol.requests import Votes
 from hacore.linux.clock import now_s
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd_connection import (
+    EtcdEndpoint,
     Message,
     NoAnswerError,
     TlsFiles,
@@ -128,6 +133,30 @@ def read_known_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) ->
         listed = json.loads(gateway.fetch(gateway.endpoints[0], "/members"))
         return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
     return []
+
+
+def check_voters(gateway: Gateway) -> list[EtcdMemberHealth]:
+    """Ask each etcd member with a vote whether it is healthy. Raises StoreError if etcd does not list them."""
+    try:
+        members = parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
+    except NoAnswerError as problem:
+        raise StoreError(str(problem)) from None
+    return [EtcdMemberHealth(it.name, it.client_url, _find_problem(gateway, it)) for it in members if not it.is_learner]
+
+
+def _find_problem(gateway: Gateway, member: EtcdMember) -> str:
+    try:
+        gateway.fetch(EtcdEndpoint(member.client_url), "/health")
+    except (NoAnswerError, StoreError, ValueError) as problem:  # a member that has never started has no URL
+        return repr(problem)
+    return ""
+
+
+def count_etcd_votes(voters: Sequence[EtcdMemberHealth], nodes_by_address: Mapping[str, str]) -> Votes:
+    """Return the votes of these etcd members. One belongs to a node if it has the node's address or name."""
+    working = (it for it in voters if not it.problem)
+    machines = (nodes_by_address.get(urlsplit(it.url).hostname or "", it.name.partition(".")[0]) for it in working)
+    return Votes(len(voters), dict(Counter(machines)))
 
 
 def parse_etcd_members(answer: Message) -> list[EtcdMember]:

@@ -253,7 +253,9 @@ class OperationChecker:
         node = self.sim.nodes.get(self.operator.find_master())
         crm = node.daemons.get("crm") if node else None
         has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
-        return ClusterView(self.sim.store.read(("",)), self.sim.now, has_master=has_master)
+        return ClusterView(
+            self.sim.store.read(("",)), self.sim.now, has_master=has_master, votes=self.sim.count_votes()
+        )
 
     # ------------------------------------------------------------------------------------------------------- truth
 

@@ -12,6 +12,7 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.daemons.base import Evaluators
 from hacore.core.daemons.crm import Crm
+from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
@@ -153,6 +154,7 @@ def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: 
     for name in reversed(nodes):
         cluster.sim.nodes[name].hanging.clear()
         cluster.assert_never(3, lambda: not cluster.operator.is_running(*SIDS))
+    cluster.assert_never(PROBATION_S, lambda: not cluster.operator.is_running(*SIDS))
     assert cluster.list_warnings("n1") == []
 
 

@@ -185,8 +185,8 @@ def test_needed_companion_comes_along_once_per_node() -> None:
 
 
 @pytest.mark.thorough
-def test_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
-    cluster = make_pair()
+def test_needed_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
+    cluster = make_pair(order=StartOrder([APP], [DB]))
     for _ in range(50):
         for node in cluster.operator.find_nodes(APP):
             cluster.sim.services.running[node].discard(APP)

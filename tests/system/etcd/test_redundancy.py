@@ -3,6 +3,7 @@
 import json
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from hacore.admin.api.doctor import check_store
 from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
-from hacore.node.config.machine import CONFIG_NAME, open_store
+from hacore.core.protocol.requests import Votes
+from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
 from hacore.node.runtime.lease_messages import listener_key
 from tests.support.etcd.cluster import EtcdCluster
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
@@ -44,6 +46,8 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
         store.transact({}, {listener_key("beta"): {"addresses": [cluster.net.address(1)], "port": 9}})
     assert list_warnings(tmp_path) == {}
     assert "quorum" not in run(tmp_path, "plan node-down beta").output
+    count_votes = partial(load_config(tmp_path).store.count_votes, tmp_path, {cluster.net.address(1): "beta"})
+    wait_for("all votes", lambda: count_votes() == Votes(3, {"m0": 1, "beta": 1, "m2": 1}))
 
     if fault == "killed":
         cluster.members[2].kill()
@@ -51,6 +55,7 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
         cluster.net.drop(2, (0, 1))
     wait_for("the warning", lambda: list(list_warnings(tmp_path)) == [("etcd_member_down", "m2")])
     assert "the quorum needs all of m0, m1" in list_warnings(tmp_path)["etcd_member_down", "m2"]
+    wait_for("the master's count", lambda: count_votes() == Votes(3, {"m0": 1, "beta": 1}))
     metrics = run(tmp_path, "metrics").stdout.splitlines()
     assert {'hacore_etcd_member_up{member="m1"} 1.0', 'hacore_etcd_member_up{member="m2"} 0.0'} <= set(metrics)
 

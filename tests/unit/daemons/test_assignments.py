@@ -256,13 +256,11 @@ def test_job_has_the_releases_and_declarations_of_its_service() -> None:
     record = record_on("n1", "started", released_by=["n2"], recovered=True)
     resource = Resource("n1", shared_storage=False, version=3, health={"tcp": "80"})
     duties = replace(node_duties(record), configured={"proc:0": resource})
-    start, watch = (
-        duties.make_job("proc:0", record, executed=it, tries=0, restart=it, crash_looping=it) for it in (False, True)
-    )
+    start, watch = (duties.make_job("proc:0", record, executed=it, tries=0, restart=it) for it in (False, True))
     assert start
     assert (start.released_by, start.is_recovered, start.shared_storage) == (("n2",), True, False)
     assert (start.version, start.checks) == (3, {"": {"tcp": "80"}})
-    assert watch == replace(start, state="watch", released_by=(), restart=True, crash_looping=True)
+    assert watch == replace(start, state="watch", released_by=(), restart=True)
     move = duties.make_job("proc:removed", record_on("n1", "migrate", target="n2"), executed=False, tries=0)
     assert move == Job("7", "proc:removed", "migrate", {}, "n2", here=False)
 

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.second_copies import PresenceChecks
-from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
+from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Problem, Purpose
 
@@ -29,6 +30,7 @@ class QueueHarness:
         self.versions: dict[str, int] = {}
         self.exits: dict[str, int] = {}
         self.problems: dict[str, Problem] = {}
+        self.crash_loops: dict[str, CrashLoop] = {}
         self.max_restart = 1
         self.version = self.restart_version = 0
         self.now_s = 100.0
@@ -44,7 +46,7 @@ class QueueHarness:
             **self.options,
         }
         resources = {sid: Resource(record.node, **options) for sid, record in self.records.items()}
-        status = Status(services=self.records)
+        status = Status(services=self.records, crash_loops=self.crash_loops)
         lrm_status = LrmStatus("active", 0, self.published, self.versions, self.exits, self.problems)
         return NodeDuties("n1", status, resources, lrm_status, self.settings)
 
@@ -75,6 +77,7 @@ class QueueHarness:
     def publish(self) -> dict[str, str]:
         new = self.make_status()
         self.queue.changes.mark_published()
+        self.crash_loops = collect_crash_loops(self.duties.status, self.duties.resources, {"n1": new})
         self.published, self.versions, self.exits, self.problems = new.results, new.versions, new.exits, new.problems
         return new.results
 
@@ -351,9 +354,12 @@ def test_stop_does_not_pause() -> None:
 # --------------------------------------------------------------------------------------- crashes and failed checks
 
 
-def crash(node: QueueHarness, request_id: str) -> str:
+def crash(node: QueueHarness, request_id: str, run_s: float = MONITOR_S) -> str:
     """Start the service, and let it exit. Returns the outcome that a worker would have."""
     node.records["proc:a"] = make_record("n1", "started", request_id)
+    node.wait_for_job()
+    node.run("proc:a", "success")
+    node.now_s += run_s
     node.run("proc:a", "success")
     node.now_s += MONITOR_S
     node.spawn()
@@ -369,11 +375,10 @@ def test_repeated_exits_count_as_a_failure() -> None:
     assert node.exits == {"proc:a": 7}
 
 
-def test_exits_long_ago_do_not_count() -> None:
+def test_exits_before_a_stable_run_do_not_count() -> None:
     node = QueueHarness(a=make_record("n1", "started"))
     for number in range(10, 15):
-        assert crash(node, str(number)) == "down"
-        node.now_s += Timing().crash_window_s / 2
+        assert crash(node, str(number), Timing().crash_window_s) == "down"
 
 
 def test_requested_restart_is_no_exit() -> None:

@@ -30,4 +30,4 @@ def test_nothing_is_pending(barriers: Barriers) -> None:
 def test_first_observation_names_the_storage_and_the_next_command(barriers: Barriers, place: str) -> None:
     text = find_pending_writes(barriers)[0].text
     assert place in text
-    assert text.endswith("`hacore fencing off NODE`")
+    assert text.endswith("reconnect the storage")

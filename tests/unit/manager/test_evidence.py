@@ -100,7 +100,9 @@ def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> No
 
 
 def test_node_with_a_defect_or_a_command_is_lost_but_not_fenced() -> None:
-    state = begin_round(ClusterState(), {DEFECTS_REPORT.key("n1"): {"hang": "its disk"}})
+    state = begin_round(ClusterState(), {DEFECTS_REPORT.key("n1"): {"watchdog": "absent"}})
+    state.observations = replace(state.observations, expired=frozenset({"n1"}))
+    state.judge_faults()
     state.fence_commands["n2"] = Command(1, "")
     found = [(it.online, it.lost, it.overdue, it.fenced) for it in map(state.node_condition, ("n1", "n2"))]
     assert found == [(False, True, True, False), (False, True, False, False)]

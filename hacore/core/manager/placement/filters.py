@@ -293,7 +293,7 @@ class Occupancy(NamedTuple):
     state: str = ""
     """The state of its record, if a rule names the service: other services then depend on it."""
     is_trying: bool = False
-    """Whether it tries to start or to move after a failure."""
+    """Whether it tries to start or to move after a failure, or is in a crash loop."""
 
 
 _NOWHERE = Occupancy()
@@ -316,6 +316,8 @@ class Placement:
         draining: frozenset[str] = frozenset(),
         busy: Mapping[str, Busy] | None = None,
         unowned: Mapping[str, Unowned] | None = None,
+        failures: frozenset[NodeFailure] = frozenset(),
+        crashing: frozenset[str] = frozenset(),
         version: int = 0,
     ) -> None:
         self.rules = rules
@@ -331,6 +333,10 @@ class Placement:
         self.unowned = unowned or {}
         """By service: the side effects that keep it on its node."""
         self.recent_failures = recent_failures
+        self.failures = failures
+        """All failures that the master remembers, including those after which services may return."""
+        self.crashing = crashing
+        """The services in a crash loop. A start that succeeds does not show that such a service works."""
         self.version = self._first_version = version
         """Changes whenever any service occupies other nodes than before."""
         self._change_counts: Counter[str] = Counter()
@@ -382,7 +388,8 @@ class Placement:
             return None
         runs_on = node if record.running or state != "started" else ""
         nodes = (node, target) if node and target else (node or target,)
-        is_trying = bool(record.failed_nodes or record.failed_cycles or (record.failed_target and record.target))
+        has_failed = record.failed_nodes or record.failed_cycles or (record.failed_target and record.target)
+        is_trying = bool(has_failed) or sid in self.crashing
         return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
 
     def _add_to_loads(self, sid: str, times: int) -> None:
@@ -518,6 +525,19 @@ class Placement:
             return frozenset()
         sids = ("", *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
         return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
+
+    def find_unproven_nodes(self, sid: str) -> set[str]:
+        """Return the nodes on which a companion has failed, and must run before the service follows it there.
+
+        A companion that starts after the service cannot go ahead.
+        """
+        pioneers = {*self.rules.companions(sid)}.difference([sid], self.rules.needed_by.get(sid, ()))
+        return {
+            node
+            for node, other in self.failures
+            if other in pioneers and NodeFailure(node, sid) not in self.failures
+            if self.resource(other).state == "started" and not (self.is_running(other) and node in self.nodes_of(other))
+        }
 
     def excluded_nodes(self, sid: str) -> set[str]:
         """The nodes on which the service has :meth:`blockers`."""

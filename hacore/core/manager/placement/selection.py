@@ -15,6 +15,8 @@ order, and a step that would leave no candidate is skipped, so a preference neve
 
 A service that has failed to start or to move tries other nodes alone. Its companions follow when it runs there, unless
 it starts after them. If it has failed on all nodes recently, it returns to its companions, and is retried there.
+A crash loop counts as such a failure until the service has had a stable run. A failback to a node on which a service
+has failed begins with that service alone, too.
 
 Without ``failback``, a service that may stay moves only to join its companions. The same holds while a strict start
 order would keep it from starting again.
@@ -63,7 +65,7 @@ def choose_node(
     if strategy == "stay":
         avoided = placement.avoided_nodes(sid)
         if placement.can_stay(sid, current):
-            candidates |= {current}
+            candidates = candidates - placement.find_unproven_nodes(sid) | {current}
             if not companions.keys() - {current}:
                 avoided -= {current}
             if not failback:

@@ -106,7 +106,9 @@ CLEANUP_FAILED = Fact(
     "The LRM's last problem with the service: it is broken, and could not be stopped.",
 )
 FENCE_IF_STUCK = Fact(
-    "FENCE_IF_STUCK", FactSource.READ, "The service is configured so that its node is fenced if a stop fails there."
+    "FENCE_IF_STUCK",
+    FactSource.READ,
+    "The service is configured so that its node is fenced if a stop fails there, and the store can spare that node.",
 )
 ANSWERED = Fact("ANSWERED", FactSource.READ, "The LRM has answered this request, with any outcome.")
 START_RECORDED = Fact(
@@ -118,14 +120,14 @@ NODE_ONLINE = Fact("NODE_ONLINE", FactSource.READ, "The service's node is online
 NODE_LOST = Fact(
     "NODE_LOST",
     FactSource.READ,
-    "The service's node was last seen online longer ago than the offline delay, or reports that it cannot run "
-    "services, or an operator requests its fencing. Rule 11 has an exception.",
+    "The service's node was last seen online longer ago than the offline delay, or reports a fault for which the "
+    "rule for remedies permits its fencing, or an operator requests its fencing. Rule 11 has an exception.",
 )
 NODE_OVERDUE = Fact(
     "NODE_OVERDUE",
     FactSource.READ,
-    "The service's node was last seen online longer ago than a reboot may take, or reports that it cannot run "
-    "services; or it is lost, and its LRM has published mode shutdown.",
+    "The service's node was last seen online longer ago than a reboot may take, or reports a fault for which the "
+    "rule for remedies permits its fencing; or it is lost, and its LRM has published mode shutdown.",
 )
 NODE_OFF = Fact(
     "NODE_OFF",

@@ -64,7 +64,7 @@ RESTART_DUE = Fact(
 CRASH_LOOPING = Fact(
     "CRASH_LOOPING",
     FactSource.LOCAL,
-    "With one more unexpected exit, the service has exited crash_limit times within crash_window_s.",
+    "With one more unexpected exit, the service has exited another crash_limit times in a row.",
 )
 STOP_DONE = Fact("STOP_DONE", FactSource.LOCAL, "The stop or the flush was reported to have succeeded.")
 UNFLUSHED = Fact("UNFLUSHED", FactSource.DEVICE, "A stop here has left out the flush, and no flush has followed.")
@@ -73,7 +73,7 @@ BROKEN = Fact("BROKEN", FactSource.DEVICE, "The service has failed or exited her
 REPAIRABLE = Fact(
     "REPAIRABLE",
     FactSource.DEVICE,
-    "The service is a broken group whose first required member runs, and no change forbids a restart of the others.",
+    "The service is a broken group whose first required member runs, and no change or pause forbids its repair.",
 )
 BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")

@@ -1,0 +1,169 @@
+"""The rule for automatic remedies, which may hurt healthy services: restart, move, and fencing of a node that is alive.
+
+1. A remedy is not used if it would cost the store's quorum, or stop something healthy for a gain that has not shown
+   itself.
+2. After it has failed to help, it waits longer each time, and the fault's first cause stays visible.
+3. If the same fault appears on a second node, the cause is not the node, so no more nodes are fenced for it.
+
+A stalled file server once had all three nodes reset, because each decided alone. So nodes only report, and the master
+decides, one node after the other. What it must remember is in its status, where the next master finds it.
+
+No safety property depends on this module: the tables allow any start to be late, and any node to stay unfenced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
+from hacore.core.documents.schema import (
+    PAIR_KEY,
+    CrashLoop,
+    LrmStatus,
+    NodeFailure,
+    Resource,
+    Status,
+    lrm_of,
+    settings_of,
+    status_summary_of,
+)
+from hacore.core.manager.node_lifecycle import is_from_this_boot
+from hacore.core.protocol.durations import Timing, start_pause_s
+from hacore.core.protocol.requests import Snapshot, Votes
+
+# ------------------------------------------------------------------------------------- fencing of a node that is alive
+
+_RECOVERABLE_STATES = frozenset({"started", "request_stop", "relocate", "freeze"})
+"""The states in which the end of a hanging job may let its service run again. During a live move, it still runs."""
+_FAULT_PREFIX = "fault "
+"""Followed by the kind of a fault, it stands for that fault in ``NodeFailure.sid``."""
+
+
+def _read_hangs(snapshot: Snapshot, node: str) -> Mapping[str, bool]:
+    is_current = is_from_this_boot(snapshot, HANGS_REPORT.key(node), node)
+    return HANGS_REPORT.read(snapshot, node) if is_current else {}
+
+
+def find_faults(snapshot: Snapshot, node: str) -> dict[str, str]:
+    """Return the faults for which the node may be fenced, by their kind, each as a clause about the node."""
+    faults = DEFECTS_REPORT.read(snapshot, node)
+    faults.pop(HANG, None)  # that entry outlasts the hang, to keep services away for a while
+    if overdue := [subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue]:
+        faults[HANG] = " and ".join(map(describe_hang, overdue))
+    return faults
+
+
+def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> list[NodeFailure]:
+    """Return the failures to remember for these kinds of faults by node, and for a hang that may have the same cause.
+
+    A stall of shared storage begins and ends at slightly different times on the nodes. Without this memory, the last
+    node to recover would seem to be the only one that hangs.
+    """
+    found = [(node, kind) for node, kinds in faults.items() for kind in kinds]
+    if any(kind == HANG for _, kind in found):
+        found += [(node, HANG) for node in faults if _read_hangs(snapshot, node)]
+    return [NodeFailure(node, _FAULT_PREFIX + kind) for node, kind in found]
+
+
+def explain_sparing(
+    snapshot: Snapshot, status: Status, resources: Mapping[str, Resource], votes: Votes | None, node: str
+) -> str:
+    """Return why a node that holds its lock is not fenced for its faults; "" if it is.
+
+    In ``status``, the nodes that are about to be fenced must be marked. ``votes`` is None if they are unknown.
+    """
+    faults = find_faults(snapshot, node)
+    for other, counts in sorted(status.failures.items()):
+        if other != node and any(_FAULT_PREFIX + kind in counts for kind in faults):
+            return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
+    if all(other == node or DEFECTS_REPORT.read(snapshot, other) for other in status.online_nodes()):
+        return "no other node could take its services"
+    overdue = (subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue)
+    if faults.keys() == {HANG} and not any(_is_worth_reset(it, status, resources, node) for it in overdue):
+        return "a reset is not expected to bring a service back"
+    if votes is None:
+        return "the master cannot find out whether the store would keep its quorum"
+    return explain_quorum_cost(snapshot, status, votes, node)
+
+
+def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
+    if ":" not in subject:  # no service, so all services of the node suffer
+        return True
+    record, resource = status.services.get(subject), resources.get(subject)
+    if record is None or resource is None or record.node != node:
+        return False
+    is_wanted = resource.state == "started" or resource.fence_if_stuck
+    return is_wanted and record.state in _RECOVERABLE_STATES and not record.recovered
+
+
+def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes, node: str) -> str:
+    """Return why the store may lose its quorum with the node; "" if it would keep it, or a takeover would follow.
+
+    Only online nodes count. One in maintenance does not, because its operator was told that it may be switched off.
+    """
+    absent = {node, *status.maintenance, *(name for name, state in status.nodes.items() if state != "online")}
+    absent.update(record.node for record in status.services.values() if record.state == "fence")
+    absent.update(name for name in status.nodes if lrm_of(snapshot, name).mode in {"shutdown", "restart"})
+    if node not in votes.working:  # its loss changes nothing, unless the count is wrong, so a majority must be seen
+        absent.clear()
+    left = sum(count for machine, count in votes.working.items() if machine not in absent)
+    can_take_over = snapshot[PAIR_KEY].value and node in settings_of(snapshot).fencing and not status.disarm
+    if not votes.total or 2 * left > votes.total or (left and can_take_over):
+        return ""
+    return f"the store would lose its quorum: only {left} of {votes.total} votes would be certain"
+
+
+# --------------------------------------------------------------------------------------------------------- crash loops
+
+MIN_STABLE_S = 60.0
+STABLE_FACTOR = 4
+"""A crash loop ends with a run that is this many times as long as its longest one, and lasts MIN_STABLE_S."""
+MAX_QUICK_REPAIRS = 3
+"""After this many crashes in a row, a failed member is no longer restarted at once: its group stops, and pauses."""
+
+
+def add_crash(loop: CrashLoop, cause: str, run_s: float, limit: int) -> CrashLoop:
+    """Return the crashes in a row after one more, which has ended a run of ``run_s``. ``limit`` is ``crash_limit``."""
+    if not loop.crashes:
+        return CrashLoop(1, cause, is_looping=limit == 1)
+    return CrashLoop(loop.crashes + 1, loop.first_cause, max(loop.longest_run_s, round(run_s)), is_looping=True)
+
+
+def find_restart_pause_s(loop: CrashLoop, timing: Timing) -> float:
+    """Return the pause before the start after the last crash: none after the first, then 1, 2, 4 ... s."""
+    return start_pause_s(timing, max(loop.crashes - 1, 0))
+
+
+def find_stable_run_s(loop: CrashLoop, timing: Timing) -> float:
+    """Return for how long a service must run until its crashes no longer count.
+
+    Companions follow a service only then, so the time is no longer than its earlier runs make necessary.
+    """
+    if loop.crashes == 1:
+        return timing.crash_window_s
+    return min(timing.crash_window_s, max(MIN_STABLE_S, STABLE_FACTOR * loop.longest_run_s))
+
+
+def collect_crash_loops(
+    status: Status, resources: Mapping[str, Resource], lrms: Mapping[str, LrmStatus]
+) -> dict[str, CrashLoop]:
+    """Return ``Status.crash_loops`` with the LRMs' reports. An operator's stop ends a crash loop."""
+    reported = {id_: loop for lrm in lrms.values() for id_, loop in lrm.crash_loops.items()}
+    return {
+        sid: loop
+        for sid, record in status.services.items()
+        if (loop := reported.get(record.request_id, status.crash_loops.get(sid))) and loop.crashes
+        if sid in resources and resources[sid].state == "started"
+    }
+
+
+def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:
+    """Return the failures that time does not overcome yet, because the crash loop or the fault goes on elsewhere."""
+    status = status_summary_of(snapshot)
+    crashing = {sid for sid, loop in status.crash_loops.items() if loop.is_looping}
+    return {
+        NodeFailure(node, sid)
+        for node, counts in status.failures.items()
+        for sid in counts
+        if sid in crashing or (status.spared and sid.startswith(_FAULT_PREFIX))
+    }

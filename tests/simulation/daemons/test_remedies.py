@@ -1,0 +1,223 @@
+"""The rule for remedies: fencing for a hang spares the quorum, and a crash loop slows down and moves nothing else."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.conditions import find_conditions
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
+from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start
+from hacore_lab.sim.part_faults import ANY
+from hacore_lab.sim.skip_idle import advance
+from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.tracing import traced_in_long_tests
+
+pytestmark = [traced_in_long_tests, pytest.mark.thorough]
+APP, DB, OTHER = SIDS
+GROUP = "group:1"
+
+
+class QuorateCluster(SimulatedCluster):
+    """Each node has a vote in the store. APP runs on n1, DB on n2 and OTHER on n3."""
+
+    def __init__(self, *sids: str, **rules: Rule) -> None:
+        super().__init__(*sids, timing=Timing(max_start_pause_s=16, failback_delay_s=20))
+        self.sim.needs_majority = True
+        self.sim.write(SETTINGS, {"hang_limit_s": 10})
+        self.sim.write(RULES, dump(rules))
+        self.starts: list[tuple[float, str, str]] = []
+        """When which service, or a member of it, was started on which node."""
+
+    def record_starts(self) -> None:
+        self.sim.before_request = lambda process, request: (
+            self.starts.append((self.sim.now, request.sid, process.node.name))
+            if isinstance(request, Start | RestartMembers)
+            else None
+        )
+
+    def list_start_nodes(self, *sids: str) -> list[str]:
+        return [node for _, sid, node in self.starts if sid in sids]
+
+    def list_pauses_s(self, sid: str) -> list[float]:
+        return [later - earlier for earlier, later in pairwise(at_s for at_s, it, _ in self.starts if it == sid)]
+
+    def find_warning(self, code: WarningCode, subject: str) -> str:
+        view = ClusterView(self.sim.store.read(("",)), self.sim.now)
+        return next((it.text for it in find_conditions(view) if (it.code, it.subject) == (code, subject)), "")
+
+    def begin_crash_loop(self, sid: str, node: str = ANY, part: str = "", uptime_s: float = 2.0) -> None:
+        self.sim.run(3)  # until the start is confirmed
+        self.record_starts()
+        self.sim.services.faults.crash_loops[node, sid, part or ANY] = uptime_s
+        self.sim.services.crash(self.operator.find_nodes(sid)[0], sid, part or sid)
+
+
+# ------------------------------------------------------------------------------------------------------------ fencing
+
+
+@pytest.mark.parametrize("changes_master", [False, True])
+def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master: bool) -> None:
+    cluster = QuorateCluster()
+    cluster.sim.nodes["n1"].hanging.add(APP)
+    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.operator.is_running(*SIDS))
+    cluster.sim.run(30)
+    if changes_master:
+        cluster.sim.kill(cluster.get_daemon(cluster.operator.find_master(), "crm"))
+    cluster.sim.nodes["n3"].hanging.add(OTHER)
+    advance(cluster.sim, cluster.sim.timing.failure_memory_s + 60)
+    assert cluster.boot_numbers() == [2, 1, 1]
+    warning = cluster.find_warning(WarningCode.NODE_HANGING, "n3")
+    assert "n3 is not fenced, because n1 has had the same fault" in warning
+    assert "`hacore fencing off n3`" in warning
+
+
+@pytest.mark.parametrize("subject", [OTHER, STATE_DISK])
+@pytest.mark.parametrize("absence", ["repair", "maintenance"])
+def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, absence: str) -> None:
+    cluster = QuorateCluster()
+    if absence == "repair":
+        cluster.sim.power_off("n1", "power")
+    else:
+        cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes(APP) == ["n2"])
+    cluster.sim.nodes["n3"].hanging.add(subject)
+    cluster.assert_never(40, lambda: cluster.boot_numbers()[1:] != [1, 1] or not cluster.operator.is_running(DB))
+    warning = cluster.find_warning(WarningCode.NODE_HANGING if subject == OTHER else WarningCode.NODE_DEFECTIVE, "n3")
+    assert "n3 is not fenced, because the store would lose its quorum" in warning
+    assert "fencing off" not in warning
+    if absence == "repair":
+        cluster.sim.boot("n1")
+    else:
+        cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.wait_until(60, lambda: cluster.operator.find_nodes(OTHER) not in ([], ["n3"]))
+    assert cluster.boot_numbers()[1] == 1
+
+
+def test_stall_that_ends_at_different_times_resets_no_node() -> None:
+    cluster = QuorateCluster()
+    for node in cluster.sim.nodes.values():
+        node.hanging.add(STATE_DISK)
+    for node in cluster.sim.nodes.values():
+        cluster.sim.run(25)
+        node.hanging.clear()
+    cluster.sim.run(20)
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+def test_nodes_with_hanging_jobs_take_the_services_of_a_lost_node() -> None:
+    cluster = QuorateCluster()
+    cluster.sim.nodes["n2"].hanging.add(DB)
+    cluster.sim.nodes["n3"].hanging.add(OTHER)
+    cluster.sim.run(20)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(60, lambda: cluster.operator.is_running(APP))
+
+
+def test_services_that_are_stuck_at_once_have_only_one_node_fenced() -> None:
+    cluster = QuorateCluster()
+    for sid, node in ((APP, "n1"), (DB, "n2")):
+        cluster.operator.configure(sid, Resource(node, fence_if_stuck=True))
+    cluster.sim.run(3)
+    cluster.sim.services.stuck.update((APP, DB))
+    for sid in (APP, DB):
+        cluster.operator.request(sid, "stopped")
+    cluster.sim.run(40)
+    assert sorted(cluster.boot_numbers()) == [1, 1, 2]
+
+
+# -------------------------------------------------------------------------------------------------------- crash loops
+
+
+@pytest.mark.parametrize(("sid", "part", "crash_limit"), [(APP, "", 0), (APP, "", 1), (GROUP, "unit:server", 100)])
+def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limit: int) -> None:
+    cluster = QuorateCluster(sid)
+    cluster.operator.configure(sid, Resource("n1", crash_limit=crash_limit))
+    cluster.begin_crash_loop(sid, part=part)
+    cluster.wait_until(30, lambda: len(cluster.starts) == 2)
+    for _ in range(20):
+        cluster.sim.run(5)
+        assert "the first cause was: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid)
+    assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.sim.timing.max_start_pause_s
+
+
+def test_crash_after_a_stable_run_is_restarted_at_once() -> None:
+    cluster = QuorateCluster(APP)
+    cluster.begin_crash_loop(APP)
+    cluster.wait_until(90, lambda: len(cluster.starts) == 5)
+    cluster.sim.services.faults.crash_loops.clear()
+    cluster.wait_until(180, lambda: "crash_loops" not in cluster.operator.status)
+    cluster.sim.services.crash(cluster.operator.find_nodes(APP)[0], APP, APP)
+    cluster.starts.clear()
+    cluster.wait_until(cluster.sim.timing.max_start_pause_s / 2, lambda: bool(cluster.starts))
+    assert not cluster.find_warning(WarningCode.CRASH_LOOP, APP)
+
+
+def test_crash_loop_slows_down_without_the_store() -> None:
+    cluster = QuorateCluster()
+    cluster.begin_crash_loop(APP)
+    for node in cluster.sim.nodes.values():
+        node.store_fails = True
+    cluster.sim.run(100)
+    assert min(cluster.list_pauses_s(APP)[-2:]) >= cluster.sim.timing.max_start_pause_s
+    for node in cluster.sim.nodes.values():
+        node.store_fails = False
+    cluster.wait_until(10, lambda: bool(cluster.find_warning(WarningCode.CRASH_LOOP, APP)))
+
+
+def test_stop_by_an_operator_ends_a_crash_loop() -> None:
+    cluster = QuorateCluster()
+    cluster.begin_crash_loop(APP)
+    cluster.wait_until(30, lambda: bool(cluster.find_warning(WarningCode.CRASH_LOOP, APP)))
+    cluster.operator.request(APP, "stopped")
+    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "stopped")
+    assert "crash_loops" not in cluster.operator.status
+
+
+@pytest.mark.parametrize("uptime_s", [2.0, 70.0])
+def test_crash_loop_drives_no_unwanted_neighbor_away(uptime_s: float) -> None:
+    cluster = QuorateCluster(spread=ResourceAffinity(list(SIDS), "negative", strict=False))
+    cluster.begin_crash_loop(APP, uptime_s=uptime_s)
+    cluster.sim.run(120 + 4 * uptime_s)
+    assert len(set(cluster.list_start_nodes(APP))) > 1
+    assert cluster.list_start_nodes(DB, OTHER) == []
+
+
+def make_companions(**rules: Rule) -> QuorateCluster:
+    home = NodeAffinity([APP], {"n1": 1})
+    cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"), home=home, **rules)
+    cluster.wait_until(30, lambda: cluster.operator.find_nodes(DB) == ["n1"] and cluster.operator.is_running(APP, DB))
+    return cluster
+
+
+def test_crash_loop_on_all_nodes_moves_no_companion() -> None:
+    cluster = make_companions()
+    cluster.begin_crash_loop(APP)
+    cluster.sim.run(300)
+    assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
+    assert cluster.list_start_nodes(APP)[-4:] == ["n1"] * 4
+    assert cluster.list_start_nodes(DB) == []
+
+
+def test_companion_follows_after_a_stable_run() -> None:
+    cluster = make_companions()
+    cluster.begin_crash_loop(APP, "n1")
+    cluster.wait_until(120, lambda: bool(cluster.list_start_nodes(DB)))
+    assert cluster.operator.find_nodes(APP) == cluster.list_start_nodes(DB) != ["n1"]
+
+
+def test_companion_takes_no_part_in_failbacks_that_fail() -> None:
+    cluster = make_companions()
+    cluster.record_starts()
+    cluster.sim.services.faults.operations["n1", APP, ANY, "start"] = "fails"
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.sim.run(120)
+    assert cluster.list_start_nodes(APP).count("n1") >= 6
+    assert cluster.list_start_nodes(DB) == ["n2"]
+    cluster.sim.services.faults.operations.clear()
+    cluster.wait_until(200, lambda: cluster.operator.find_nodes(DB) == cluster.operator.find_nodes(APP) == ["n1"])

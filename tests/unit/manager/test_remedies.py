@@ -1,0 +1,120 @@
+"""Which nodes the rule for remedies lets the master fence, with each kind of store; and the times of a crash loop."""
+
+from dataclasses import replace
+
+import pytest
+
+from hacore.core.documents.schema import (
+    MEMBERS,
+    PAIR_KEY,
+    SETTINGS,
+    STATUS,
+    CrashLoop,
+    FenceDevice,
+    LrmStatus,
+    Settings,
+    Status,
+    dump,
+)
+from hacore.core.evidence.observations import EtcdMemberHealth
+from hacore.core.manager.remedies import add_crash, find_restart_pause_s, find_stable_run_s
+from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import Document, Snapshot, Votes
+from hacore.node.stores.etcd_admin import count_etcd_votes
+
+HANG = {"hangs/n1": {"disk": True}}
+PAIR = {PAIR_KEY: {"is_pair": True}}
+DEVICE = {SETTINGS: Settings(fencing={"n1": [[FenceDevice("fence_ipmilan")]]})}
+
+
+def count(total: int, working: str) -> Votes:
+    return Votes(total, dict.fromkeys(working.split(), 1))
+
+
+def judge(states: str, votes: Votes | None, more: dict[str, object], expired: str = "") -> RoundState:
+    """Judge the faults of the nodes n1, n2 and so on, which are in these states."""
+    nodes = {f"n{number}": state for number, state in enumerate(states.split(), 1)}
+    documents = {MEMBERS: [*nodes], STATUS: Status("n2", nodes), **more}
+    snapshot = Snapshot({key: Document(dump(value), 1) for key, value in documents.items()}, 1)
+    state = RoundState.from_snapshot("n2", snapshot, NodeObservations(votes=votes, expired=frozenset(expired.split())))
+    state.judge_faults()
+    return state
+
+
+@pytest.mark.parametrize(
+    ("states", "votes", "more", "reason"),
+    [
+        pytest.param("online online online", count(3, "n1 n2 n3"), {}, "", id="three nodes"),
+        pytest.param("online online unknown", count(3, "n1 n2"), {}, "quorum", id="a node is off"),
+        pytest.param("online online fence", count(3, "n1 n2 n3"), {}, "quorum", id="a node is about to be reset"),
+        pytest.param("online online maintenance", count(3, "n1 n2 n3"), {}, "quorum", id="maintenance"),
+        pytest.param(
+            "online online online", count(3, "n1 n2 n3"), {"lrm/n3": LrmStatus("shutdown")}, "quorum", id="shutdown"
+        ),
+        pytest.param("online online online", count(3, "n1 n2"), {}, "quorum", id="an online node's member is down"),
+        pytest.param("online online online", count(3, "n2 n3"), {}, "", id="its own member is down"),
+        pytest.param("online online online", count(3, "n2"), {}, "quorum", id="the count cannot be right"),
+        pytest.param("online online online", None, {}, "cannot find out", id="no count"),
+        pytest.param("online online", count(3, "n1 n2 witness"), {}, "", id="witness"),
+        pytest.param("online online", count(3, "n1 n2"), {}, "quorum", id="the witness is down"),
+        pytest.param("online online unknown", count(3, "e1 e2"), {}, "", id="external etcd"),
+        pytest.param("online online unknown", Votes(), {}, "", id="a store without votes"),
+        pytest.param("online online unknown online online", count(3, "n1 n2"), {}, "quorum", id="nodes without votes"),
+        pytest.param("online online online", Votes(4, {"n1": 2, "n2": 1, "n3": 1}), {}, "quorum", id="two votes"),
+        pytest.param("online online", count(2, "n1 n2"), PAIR | DEVICE, "", id="pair"),
+        pytest.param("online online", count(2, "n1 n2"), PAIR, "quorum", id="pair without a device"),
+        pytest.param("online online", count(1, "n1"), PAIR | DEVICE, "quorum", id="pair with one member"),
+        pytest.param("online online", count(2, "n1 n2"), DEVICE, "quorum", id="two nodes that are no pair"),
+        pytest.param("online maintenance", Votes(), {}, "no other node", id="no other node"),
+        pytest.param("online online online", Votes(), {"hangs/n2": {"proc:a": False}}, "same fault", id="shared"),
+        pytest.param("online online", Votes(), {"hangs/n1": {"proc:gone": True}}, "not expected", id="no gain"),
+    ],
+)
+def test_hanging_node_is_fenced_or_has_a_reason(
+    states: str, votes: Votes | None, more: dict[str, object], reason: str
+) -> None:
+    state = judge(states, votes, HANG | more)
+    assert state.node_condition("n1").lost == (reason == "")
+    assert reason in state.status.spared.get("n1", "")
+
+
+def test_of_two_nodes_with_different_faults_only_one_is_fenced() -> None:
+    state = judge("online online online", count(3, "n1 n2 n3"), HANG | {"defects/n3": {"lrm": "its LRM fails"}})
+    assert (state.faulty, [*state.status.spared]) == ({"n1"}, ["n3"])
+
+
+def test_same_defect_on_two_nodes_spares_only_those_that_hold_their_lock() -> None:
+    defects: dict[str, object] = {f"defects/{node}": {"lrm": "its LRM fails"} for node in ("n1", "n2", "n3")}
+    state = judge("online online online online", Votes(), defects, expired="n3")
+    assert (state.faulty, [*state.status.spared]) == ({"n3"}, ["n1", "n2"])
+
+
+@pytest.mark.parametrize("more", [{"defects/n1": {"hang": "it has hung"}}, {"hangs/n1": {"disk": False}}])
+def test_hang_that_has_ended_or_is_not_overdue_is_no_fault(more: dict[str, object]) -> None:
+    state = judge("online online online", Votes(), more)
+    assert (state.faulty, state.status.spared, state.status.failures) == (set(), {}, {})
+
+
+def test_etcd_member_belongs_to_a_node_by_its_address_or_name() -> None:
+    first = EtcdMemberHealth("etcd-a", "https://10.0.0.1:2379", "")
+    others = (replace(first, name=name, url="https://elsewhere:2379") for name in ("n2.example.org", "witness"))
+    votes = count_etcd_votes([first, *others, replace(first, problem="refused")], {"10.0.0.1": "n1"})
+    assert votes == count(4, "n1 n2 witness")
+
+
+def test_pauses_of_a_crash_loop_grow_and_its_first_cause_stays() -> None:
+    loop, pauses_s = CrashLoop(), []
+    for number in range(9):
+        loop = add_crash(loop, f"cause {number}", run_s=2, limit=3)
+        pauses_s.append(find_restart_pause_s(loop, Timing()))
+        assert (loop.first_cause, loop.is_looping) == ("cause 0", number > 0)
+    assert pauses_s == [0, 1, 2, 4, 8, 16, 32, 60, 60]
+
+
+@pytest.mark.parametrize(("runs_s", "stable_s"), [([9], 300), ([900, 2], 60), ([2, 40, 2], 160), ([2, 200], 300)])
+def test_stable_run_is_much_longer_than_the_runs_of_the_loop(runs_s: list[int], stable_s: float) -> None:
+    loop = CrashLoop()
+    for run_s in runs_s:
+        loop = add_crash(loop, "", run_s, limit=3)
+    assert find_stable_run_s(loop, Timing()) == stable_s
