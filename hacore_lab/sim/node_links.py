@@ -135,13 +135,14 @@ class Clones:
 
     def __init__(self, sim: SimulatorControl) -> None:
         self.sim = sim
-        self._cloned: set[str] = set()
+        self.registering: set[str] = set()
+        """The nodes that register at each boot."""
 
     def boot_clone(self, original: Node, duration_s: float, *, shares_hardware_ids: bool = False) -> None:
         """Let a clone try to register for this time. The run raises ViolationError if the clone succeeds."""
         sim, name = self.sim, original.name
-        if name not in self._cloned:
-            self._cloned.add(name)
+        if name not in self.registering:
+            self.registering.add(name)
             self._try_once(Registration(name, _identify(original, name), is_reload=True), original)
         clone = Node(f"clone {sim.next_number()} of {name}", powered=True)
         sim.schedule(duration_s, lambda: setattr(clone, "powered", False))
@@ -152,7 +153,7 @@ class Clones:
         self._register(name, clone, _identify(clone, name if shares_hardware_ids else clone.name), fail)
 
     def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
-        if node.name in self._cloned:
+        if node.name in self.registering:
             self._register(node.name, node, _identify(node, node.name), start_daemons)
         else:
             start_daemons()

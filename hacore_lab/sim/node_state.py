@@ -230,8 +230,8 @@ class Node(Struct, eq=False):
     @property
     def can_work(self) -> bool:
         """Whether the node has no lasting fault that keeps it from running services while it is on."""
-        has_lrm = self.can_start_lrm and all(kind != "lrm" for kind, _ in self.failing_requests)
-        return self.has_watchdog and has_lrm and STATE_DISK not in self.hanging
+        has_daemons = self.can_start_lrm and not self.failing_requests
+        return self.has_watchdog and has_daemons and STATE_DISK not in self.hanging
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import product
 from math import inf
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias, TypeVar, get_args
 
 from msgspec import Struct
 
@@ -17,6 +17,8 @@ AGENT_TIMEOUT_S = 20.0
 Operation: TypeAlias = Literal["monitor", "start", "stop"]
 Symptom: TypeAlias = Literal["fails", "times_out", "hangs"]
 """``times_out``: it fails after AGENT_TIMEOUT_S. ``hangs``: no timeout ends it, as in a read from a stalled NFS."""
+OPERATIONS: Sequence[Operation] = get_args(Operation)
+SYMPTOMS: Sequence[Symptom] = get_args(Symptom)
 
 _DELAYS_S: Mapping[Symptom | None, float] = {None: 0.0, "fails": 0.0, "times_out": AGENT_TIMEOUT_S, "hangs": inf}
 V = TypeVar("V")

@@ -451,6 +451,7 @@ class Simulator(SimulatorControl):
 
     def _interrupt_round(self, daemon: SimProcess) -> None:
         """Raise an exception in a daemon's host. As on a real node, only an LRM with an open watchdog continues."""
+        self.disturb(daemon.node)
         try:
             raise RuntimeError("injected fault")
         except RuntimeError as problem:

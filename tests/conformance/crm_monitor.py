@@ -79,7 +79,9 @@ def _map_untouched(power_offs: dict[Index, int], store: Documents) -> Values:
 def _free_locks_last(steps: list[RecordStep]) -> list[RecordStep]:
     """Return the steps in the model's order, in which a lock is freed after the services have used it as evidence."""
     freed = {step.case.node for step in steps if node_table.FREE_LOCK in step.match.row.do}
-    return sorted(steps, key=lambda step: step.table == "node" and step.case.node in freed)
+    late = [step for step in steps if step.table == "node" and step.case.node in freed]
+    # A step without an effect may have seen a service in state fence, which is recovered by then in this order.
+    return [step for step in steps if step not in late] + [step for step in late if changes_record(step.match.row)]
 
 
 class CrmMonitor(Monitor):

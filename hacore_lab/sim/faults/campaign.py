@@ -16,6 +16,7 @@ from hacore.core.protocol import properties
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.faults import fault_injection as rates
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
+from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
 from hacore_lab.sim.pair_simulator import PairSimulator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
@@ -145,9 +146,9 @@ class Campaign:
 
     def shrink(self, seed: int) -> list[str]:
         """Reduce a seed that has failed to a minimal set of faults, and describe them."""
-        found = find_failure(self._make_run(seed))
-        assert found, "the seed determines the run"
-        minimal, runs = shrink(partial(self._make_run, seed), found)
+        failures = ((make_run, find_failure(make_run(None))) for make_run in self._list_runs(seed).values())
+        make_run, found = next((make_run, found) for make_run, found in failures if found)
+        minimal, runs = shrink(make_run, found)
         size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
         return [f"seed {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
@@ -158,12 +159,27 @@ class Campaign:
             options["tables"] = self.load_tables()
         return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
 
+    def _make_local_run(self, seed: int, number: int, keep: Sequence[str] | None = None) -> FaultRun:
+        return LocalFaultRun(seed, number, assign_round_robin(self.services, self.nodes), keep=keep, nodes=self.nodes)
+
+    def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
+        """Return a factory for each run of the seed, by the directory of its traces."""
+        runs = {f"seed-{seed}": partial(self._make_run, seed)}
+        if ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables):
+            runs |= {f"seed-{seed}-local-{it}": partial(self._make_local_run, seed, it) for it in range(RUNS_PER_SEED)}
+        return {**runs}
+
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time
-        run = self._make_run(seed)
-        with write_traces(run.sim, self.trace and self.trace / f"seed-{seed}"):
-            found = find_failure(run)
-        return SeedResult(seed, found, run.sim.now, run.sim.skipped_s)
+        simulated_s, idle_s, found = 0.0, 0.0, None
+        for name, make_run in self._list_runs(seed).items():
+            run = make_run(None)
+            with write_traces(run.sim, self.trace and self.trace / name):
+                found = find_failure(run)
+            simulated_s, idle_s = simulated_s + run.sim.now, idle_s + run.sim.skipped_s
+            if found:
+                break
+        return SeedResult(seed, found, simulated_s, idle_s)
 
 
 def _join(numbers: Sequence[float]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
+from typing import Any
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
@@ -14,10 +15,15 @@ from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.part_faults import ANY, SYMPTOMS, Operation, PartFaults, Symptom
 from hacore_lab.sim.simulator import Simulator
 
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
+LASTING_PROBABILITY = 0.15
+"""The probability that a fault of a part lasts until the repair. The others end within a minute."""
+MIN_STORE_MEMBERS = 3
+"""Fewer nodes need a witness for their store, or are a pair."""
 MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
 EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
@@ -57,6 +63,10 @@ class FaultActions:
             "stalled_move": self._stall_move,
             "cancel_move": lambda: self._give_command(f"cancel-move {self._pick_sid()}"),
             "missing_image": lambda: self.remove_image(self._pick_node(), self._pick_sid()),
+            "bad_monitor": partial(self._break_part, "monitor"),
+            "bad_start": partial(self._break_part, "start"),
+            "bad_stop": partial(self._break_part, "stop"),
+            "crash_loop": self._loop_part,
         }
         self.has_lasting_faults = False
         """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
@@ -101,7 +111,10 @@ class FaultActions:
             node = self.sim.nodes[name]
             node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
             node.hanging.clear()
+            node.failing_requests.clear()
         self._disabled_nodes.clear()
+        self.sim.services.faults = PartFaults()
+        self.sim.services.never_healthy.clear()
         self.sim.services.stalling.clear()
         for sid in [*self.sim.services.leaking]:
             self.sim.end_leak(sid)
@@ -111,6 +124,45 @@ class FaultActions:
             self.sim.write(PREREQUISITES_REPORT.key(name), {})
         self.sim.services.missing_images.clear()
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
+
+    def break_operation(self, key: tuple[str, str, str, Operation], symptom: Symptom) -> str:
+        """Add an entry to :attr:`PartFaults.operations`."""
+        node, sid, part, operation = key
+        self.sim.services.faults.operations[key] = symptom
+        return f"each {operation} of {name_part(sid, part)} {symptom.replace('_', ' ')} on {node}"
+
+    def begin_crash_loop(self, node: str, sid: str, part: str) -> str:
+        """Let a part crash now, and soon after each start."""
+        uptime_s = self.sim.services.faults.crash_loops[node, sid, part] = self.rng.uniform(0.5, 8)
+        for name in self.operator.find_nodes(sid):
+            if node in {name, ANY}:
+                self.sim.services.crash(name, sid, part)
+        return f"{name_part(sid, part)} crashes {uptime_s:.2f} s after each start on {node}"
+
+    def _pick_part(self) -> tuple[str, str, str]:
+        """Return a service's node or all nodes, the service, and one of its parts."""
+        sid = self._pick_sid()
+        nodes = self.operator.find_nodes(sid) or [self._pick_node()]
+        return self.rng.choice([nodes[0], ANY]), sid, self.rng.choice(list_parts(sid))
+
+    def _break_part(self, operation: Operation) -> str:
+        key = (*self._pick_part(), operation)
+        text = self.break_operation(key, self.rng.choice(SYMPTOMS))
+        return self._end_later(text, partial(self.sim.services.faults.operations.pop, key, None))
+
+    def _loop_part(self) -> str:
+        key = self._pick_part()
+        return self._end_later(
+            self.begin_crash_loop(*key), partial(self.sim.services.faults.crash_loops.pop, key, None)
+        )
+
+    def _end_later(self, text: str, end: Callable[[], Any]) -> str:
+        """Schedule the end of a fault, or let it last. Returns its description with the duration."""
+        self.has_lasting_faults = True  # the others, too, may outlast the phase
+        if self.rng.random() < LASTING_PROBABILITY:
+            return f"{text}, for good"
+        self.sim.schedule(duration_s := self.rng.uniform(1, 30), end)
+        return f"{text}, for {duration_s:.2f} s"
 
     def _mount_during_start(self) -> str:
         name, mount = self._pick_node(), f"mount:/mnt/{self.sim.next_number()}"

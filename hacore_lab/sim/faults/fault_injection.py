@@ -22,7 +22,8 @@ from hacore.core.documents.unowned import unowned_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Request, RowFired, Transact
-from hacore_lab.sim.faults.operation_checker import OperationChecker
+from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
+from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker
 from hacore_lab.sim.faults.workload import Workload
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
@@ -36,6 +37,8 @@ ALL_KINDS = "all"
 """In place of a kind: each fault phase draws from all kinds, not only from the default ones."""
 ALL_KINDS_PROBABILITIES = (0.1, 0.25, FAULT_KIND_PROBABILITY)
 """Each such phase draws one for its faults and commands. With many kinds, few nodes would be left to choose from."""
+OWN_STORE_PROBABILITY = 0.6
+"""The probability that the nodes of such a run are the members of the store, which then needs a majority of them."""
 PAIR_KINDS = ("pause_node", "kill", "cut", "lost_answers", "power", "shutdown", "update", "maintenance", "dead")
 """The kinds from which the faults of a :class:`FaultPair` are drawn. Each hits one node."""
 PAIR_GAPS_S = (0.05, 1.0, 15.0)
@@ -144,25 +147,33 @@ class FaultRun:
         if self.checks_operation:
             sim.observers.append(self.operation)
         try:
-            sim.start_cluster(self.services)
-            if not _declares_all_services(sim.seed):
-                self._declare_some_services()
-            sim.run(3.0)
-            end_s = sim.now + self.duration_s
-            while True:
-                phase_s = min(FAULT_PHASE_S, end_s - sim.now)
-                idle_s = self.injector.start_faults(phase_s)
-                sim.run(phase_s)
-                self.injector.stop_faults()
-                idle_s = min(idle_s, end_s - sim.now)
-                advance(sim, idle_s)
-                if converge:
-                    self._check_after_faults()
-                if sim.now >= end_s:
-                    return sim
+            self._run_phases(converge=converge)
         except (ViolationError, ConvergenceError) as problem:
             problem.add_note(sim.format_log())
             raise
+        return sim
+
+    def _run_phases(self, *, converge: bool) -> None:
+        sim = self.sim
+        if ALL_KINDS in self.injector.fault_kinds and len(sim.nodes) >= MIN_STORE_MEMBERS:
+            sim.needs_majority = Random(f"{sim.seed} store").random() < OWN_STORE_PROBABILITY
+        sim.start_cluster(self.services)
+        if not _declares_all_services(sim.seed):
+            self._declare_some_services()
+        sim.run(3.0)
+        end_s = sim.now + self.duration_s
+        while True:
+            phase_s = min(FAULT_PHASE_S, end_s - sim.now)
+            self.operation.disturbances.end()
+            idle_s = self.injector.start_faults(phase_s)
+            sim.run(phase_s)
+            self.injector.stop_faults()
+            self.operation.disturbances.begin(SETTLING_S)
+            advance(sim, min(idle_s, end_s - sim.now))
+            if converge:
+                self._check_after_faults()
+            if sim.now >= end_s:
+                return
 
     def _check_after_faults(self) -> None:
         """Check the cluster as the faults have left it, and after an operator has repaired everything."""
@@ -170,6 +181,7 @@ class FaultRun:
             if self.injector.has_lasting_faults:
                 advance(self.sim, MAX_OFF_TIME_S)  # a node that is about to return must count
             self.operation.check_availability()
+        self.operation.disturbances.end()
         self.injector.check_convergence()
         if self.checks_operation:
             self.operation.check_truth()
@@ -233,11 +245,11 @@ class FaultInjector(Workload):
         for kind, action in self.features.items():
             if kind in self.active_kinds:
                 name = f"{kind} {self._phases}"
-                self._inject(name, Random(f"{sim.seed} {name}"), action)
+                self.inject(name, Random(f"{sim.seed} {name}"), action)
         self._schedule_next()
         if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
             name = f"clone {self._phases}"
-            self._inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
+            self.inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
         return rng.uniform(0, MAX_IDLE_S)
 
     def _draw_kinds(self, rng: Random) -> Sequence[str]:
@@ -261,14 +273,15 @@ class FaultInjector(Workload):
         rng = Random(f"{self.sim.seed} {name}")
 
         def act() -> None:
-            self._inject(name, rng, self.actions[rng.choice(self.active_kinds)])
+            self.inject(name, rng, self.actions[rng.choice(self.active_kinds)])
             self._schedule_next()
 
         delay_s = rng.expovariate(1 / self.fault_interval_s)
         if self.sim.now + delay_s < self.phase_end_s:
             self.sim.schedule(delay_s, act)
 
-    def _inject(self, name: str, rng: Random, action: Callable[[], str]) -> None:
+    def inject(self, name: str, rng: Random, action: Callable[[], str]) -> None:
+        """Run an action with these random numbers, unless the run leaves it out."""
         if self.keep is None or name in self.keep:
             self.rng, at = rng, len(self.faults)
             self.faults.append(Fault(name, self.sim.now, ""))
@@ -294,7 +307,7 @@ class FaultInjector(Workload):
             paused = schedule.rng.random() * (self.pause_rate + self.kill_rate) < self.pause_rate
             schedule.fault_at_request = self._draw_fault_request(schedule)
             action = self._pause_process if paused else self._kill_process
-            self._inject(name, Random(f"{self.sim.seed} {name}"), partial(action, root))
+            self.inject(name, Random(f"{self.sim.seed} {name}"), partial(action, root))
 
     def _make_schedule(self, actor: str) -> ProcessFaultSchedule:
         self._process_starts[actor] += 1
@@ -337,7 +350,7 @@ class FaultInjector(Workload):
             gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
             self.sim.schedule(gap_s, partial(self._inject_paired, pair, row, nodes))
         self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
-        self._inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
+        self.inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
         self._victim = ""
 
     def _pick_node(self) -> str:
@@ -374,7 +387,7 @@ class FaultInjector(Workload):
                 sim.resume(process)
         self.reset_settings()
         for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
-            self._await_convergence()
+            self.await_convergence()
             advance(sim, 2 * sim.timing.failover_with_master_s)
             if not self._find_problem():
                 self._check_move()
@@ -401,7 +414,8 @@ class FaultInjector(Workload):
                 f"{sid} should have moved to {target}: it is {state}, on {operator.find_nodes(sid)} (seed {sim.seed})"
             )
 
-    def _await_convergence(self) -> None:
+    def await_convergence(self) -> None:
+        """Let an operator repair the cluster until all services run. Raises ConvergenceError."""
         for second in range(int(self.convergence_timeout_s())):
             if second % 5 == 0:
                 self._repair()

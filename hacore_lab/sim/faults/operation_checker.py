@@ -1,7 +1,7 @@
 """Check that a simulated cluster serves its operators: the properties Truth, Availability, Calm and DependentsFollow.
 
-Truth and Availability are checked when the faults that end by themselves are over, while the others last. They compare
-the simulated machines with ``status``, ``why waiting`` and the metrics.
+Truth is checked all the time (:mod:`hacore_lab.sim.faults.truth_checker`).
+Availability is checked when the faults that end by themselves are over, while the others last.
 Calm is checked for each decision of a master, against the documents that this master has read, and for each
 operation of a worker on a group with optional members, against its job.
 DependentsFollow is checked with Availability, against the starts that workers have really made.
@@ -18,12 +18,9 @@ from itertools import product
 from typing import Any, TypeVar
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Subject, WarningCode
-from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.pending import explain_waiting
-from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.wording import describe_entry
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT, describe_defects, read_current
+from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, read_current
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -53,10 +50,14 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol import properties
 from hacore.core.protocol.requests import (
+    HANG_NOTICE,
     WHOLE,
+    CollectOutcomes,
     Committed,
     Job,
+    Migrate,
     Probe,
+    Read,
     Request,
     RestartMembers,
     RowDecision,
@@ -67,33 +68,34 @@ from hacore.core.protocol.requests import (
 )
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
-from hacore_lab.sim.cluster_state import GROUP_PARTS
+from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts
+from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
+from hacore_lab.sim.faults.real_state import RealState
+from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.part_faults import OPERATIONS
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.skip_idle import advance, state_fingerprint
+from hacore_lab.sim.skip_idle import state_fingerprint
 
-NEEDS_OPERATOR = frozenset(
+SETTLING_S = 45.0
+"""For how long a fault that has ended, or a command, may still cause moves and resets."""
+FIXED_BY_HAND = frozenset(
     {
-        WarningCode.DISARMED,
-        WarningCode.SHUT_DOWN,
-        WarningCode.NODE_FENCING,
         WarningCode.NODE_HANGING,
+        WarningCode.NODE_DEFECTIVE,
+        WarningCode.DAEMON_STALLED,
         WarningCode.NODE_SHUTTING_DOWN,
-        WarningCode.SERVICE_FROZEN,
-        WarningCode.WAITS_FOR_NODE,
-        WarningCode.MAY_RUN_ELSEWHERE,
-        WarningCode.SERVICE_ERROR,
-        WarningCode.STOP_FAILED,
         WarningCode.SERVICE_PROBLEM,
-        WarningCode.SIDE_EFFECT,
+        WarningCode.REPORT_OUTDATED,
     }
 )
-"""The only conditions that may keep a service down which could run. Each must name the command that ends it."""
+"""The warnings that need not name a command. A fencing may cost the quorum, and no command repairs a monitor."""
 MAX_REMEDIES = 8
 """How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
 MAX_LAG_S = 10
 """How long a statement may lag behind a cluster that never becomes idle, because it repeats a stop."""
+MAX_IDLE_WATCH_S = 80.0
 DISTURBED_STATES = frozenset({"request_stop", "relocate", "migrate"})
 
 R = TypeVar("R", bound=Rule)
@@ -247,21 +249,28 @@ class OperationChecker:
         self._forbidden: dict[tuple[Node, str], dict[tuple[str, str, str, str], int]] = {}
         """By node and group: the driver's calls that must not follow the last probe, with their counts until then."""
         self._dependencies = DependencyWatch(sim)
+        self.real, self._truth, self.disturbances = RealState(sim), TruthChecker(sim), DisturbanceCounter(sim)
+        self._own_stops: set[str] = set()
+        """The services whose last stop no operator has requested."""
+        self._hung_nodes: set[str] = set()
+        """The nodes on which something has ever hung."""
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
-        node = self.sim.nodes.get(self.operator.find_master())
-        crm = node.daemons.get("crm") if node else None
-        has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
-        return ClusterView(
-            self.sim.store.read(("",)), self.sim.now, has_master=has_master, votes=self.sim.count_votes()
-        )
-
-    # ------------------------------------------------------------------------------------------------------- truth
+        return self._truth.read_view()
 
     def check_truth(self) -> None:
         """Check that services and nodes are as shown, and that no service is down without a warning."""
-        self._check_soon(properties.TRUTH, self._find_untruths)
+        self._check_soon(properties.TRUTH, self._truth.find_untruths)
+
+    def watch(self, duration_s: float) -> None:
+        """Run for this time, or until nothing has changed for longer than a hang may last without a fencing."""
+        sim, end_s = self.sim, self.sim.now + duration_s
+        state, since_s = None, sim.now
+        while sim.now < end_s and sim.now - since_s < MAX_IDLE_WATCH_S:
+            sim.run(min(sim.timing.monitor_s, end_s - sim.now))
+            if (new_state := state_fingerprint(sim)) != state:
+                state, since_s = new_state, sim.now
 
     def _check_soon(
         self, checked: properties.PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
@@ -272,90 +281,71 @@ class OperationChecker:
             self.sim.run(1.0)
         self.sim.checker.fail(checked, violation)
 
-    def _find_untruths(self, view: ClusterView) -> Iterator[str]:
-        if view.needs_master and not view.has_master:
-            return  # all states are shown as the last known ones
-        for name, node in self.sim.nodes.items():
-            if view.is_online(name) and not self._is_connected(node):
-                yield f"{name} is shown as {view.nodes[name].state}, but is off or cut off"
-            if view.get_node_state(name) in OFFLINE_STATES and self._is_healthy(node):
-                yield f"{name} is shown as {view.nodes[name].state}, but works"
-        for sid, service in view.services.items():
-            nodes = self.operator.find_nodes(sid)
-            if service.running and service.node not in nodes:
-                yield f"{sid} is shown as running on {service.node}, but runs on {nodes}"
-            if service.state in NOT_RUNNING_STATES and nodes:
-                yield f"{sid} is shown as {service.state}, but runs on {nodes}"
-            if service.requested == "started" and not nodes and not _list_warnings(view, sid):
-                yield f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
-            if service.running and service.members:
-                yield from self._find_untrue_members(view, sid)
-            answer = explain_waiting(view, ClusterHistory(), sid).short
-            if not self._is_true_answer(sid, answer):
-                yield f"`why waiting` answers '{answer}', but {sid} runs on {nodes}"
-        for metric, labels, value in list_state_samples(view.nodes, view.services):
-            if not self._is_true_sample(view, metric, labels, value):
-                yield f"the metric {metric}{labels} is {value:g}"
-
-    def _find_untrue_members(self, view: ClusterView, sid: str) -> Iterator[str]:
-        service = view.services[sid]
-        running = self.sim.services.running_parts(service.node, sid)
-        for member in service.members:
-            if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
-                yield f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}"
-            if member.id not in running and not _list_warnings(view, sid):
-                yield f"{member.id} of {sid} is down without a warning"
-
-    def _is_true_answer(self, sid: str, answer: str) -> bool:
-        """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
-        nodes, resource = self.operator.find_nodes(sid), self.operator.resources.get(sid)
-        if "waits for nothing" not in answer or resource is None or resource.state == "ignored":
-            return True
-        return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
-
-    def _is_true_sample(self, view: ClusterView, metric: str, labels: Sequence[str], value: float) -> bool:
-        match metric, *labels:
-            case "hacore_node_state", node, ("online" | "maintenance"):
-                return self._is_connected(self.sim.nodes[node])
-            case "hacore_node_check_passing", node, check:
-                # No document shows that an LRM is missing until a service waits for it.
-                is_unnoticed = not (self.sim.nodes[node].can_start_lrm or describe_defects(view.snapshot, node))
-                return not value or self._passes(node, check) or is_unnoticed
-            case "hacore_service_state", sid, node, "started":
-                return self.operator.find_nodes(sid) in ([], [node])
-            case "hacore_service_running", sid:
-                return not value or bool(self.operator.find_nodes(sid))
-            case "hacore_service_health", sid, "healthy":
-                return bool(self.operator.find_nodes(sid))
-        return True
-
-    def _is_connected(self, node: Node) -> bool:
-        return node.powered and self.sim.can_reach_store(node)
-
-    def _is_healthy(self, node: Node) -> bool:
-        return self._is_connected(node) and node.can_work and not node.shutdown_kind
-
-    def _passes(self, node: str, check: str) -> bool:
-        return self.sim.services.check_outcomes.get((node, check), "passed") == "passed"
-
     # ------------------------------------------------------------------------------------------------ availability
 
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
-        for remedies_left in range(MAX_REMEDIES, -1, -1):
-            self._await_reaction()
+        sim, remedies_left = self.sim, MAX_REMEDIES
+        end_s = sim.now + self.limit_s
+        while True:
+            self._await_idle(end_s)
             self.check_truth()
             self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
             view = self.read_view()
-            if not (down := [sid for sid in view.services if self._is_needlessly_down(view, sid)]):
+            if not (down := [sid for sid in view.services if self.is_needlessly_down(view, sid)]):
                 self._check_members()
                 return
-            conditions = [it for it in _list_warnings(view, down[0]) if it.code in NEEDS_OPERATOR]
-            if not remedies_left or not any(self._follow_warning(condition) for condition in conditions):
+            conditions = [it for it in list_warnings(view, down[0]) if self._is_excuse(view, down[0], it.code)]
+            if not remedies_left:
                 break
-        service, codes = view.services[down[0]], ", ".join(it.code for it in _list_warnings(view, down[0]))
+            if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
+                self.disturbances.begin(SETTLING_S)
+                end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
+            elif sim.now >= end_s:
+                break
+        service, codes = view.services[down[0]], ", ".join(it.code for it in list_warnings(view, down[0]))
         text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         self.sim.checker.fail(properties.AVAILABILITY, text)
+
+    def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
+        """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
+        real, name = self.real, view.services[sid].node
+        node, parts = self.sim.nodes[name], list_parts(sid)
+        others = [other for other in self.sim.nodes.values() if other is not node]
+        is_unsearched = any(not real.is_healthy(it) or real.cannot_end(it.name, sid, parts) for it in others)
+        is_spared = self._must_spare(view, sid)
+        # A service that cannot run on its node can leave only when its optional parts have ended, too.
+        is_held = real.cannot_end(name, sid, () if real.can_run(name, sid) else parts)
+        hangs = "hangs" in real.find_symptoms(name, sid, *OPERATIONS)
+        is_faulty = not real.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
+        return {
+            WarningCode.DISARMED: True,
+            WarningCode.SHUT_DOWN: True,
+            WarningCode.NODE_FENCING: not real.is_connected(node),
+            WarningCode.NODE_HANGING: is_spared,
+            WarningCode.NODE_DEFECTIVE: is_spared and not node.can_work,
+            WarningCode.DAEMON_STALLED: is_spared and not node.can_work,
+            WarningCode.NODE_SHUTTING_DOWN: real.cannot_end(name, sid, parts) or bool(node.hanging),
+            # An LRM cannot release a service that it has failed to stop, so it cannot restart.
+            WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
+            WarningCode.WAITS_FOR_NODE: is_faulty,
+            WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
+            WarningCode.SERVICE_ERROR: sid not in self._own_stops,
+            WarningCode.STOP_FAILED: True,
+            WarningCode.SERVICE_PROBLEM: is_held and not hangs,
+            WarningCode.REPORT_OUTDATED: is_held and not hangs,
+            WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
+        }.get(code, False)
+
+    def _must_spare(self, view: ClusterView, sid: str) -> bool:
+        """Whether a fencing of the service's node could cost the quorum, or may not help."""
+        record, nodes = view.manager.services.get(sid), self.sim.nodes
+        others = [node for name, node in nodes.items() if name != view.services[sid].node]
+        voters = [it for it in others if self.real.is_healthy(it) and it.name not in view.manager.maintenance]
+        costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(nodes)
+        is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
+        may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
+        return costs_quorum or is_shared or may_not_help
 
     def _check_members(self) -> None:
         """Check that the members of each running group run, except those that a fault holds."""
@@ -369,29 +359,31 @@ class OperationChecker:
     def _find_wrong_members(self, view: ClusterView) -> Iterator[str]:
         services = self.sim.services
         for sid, service in view.services.items():
-            if not (service.running and service.members and self._is_healthy(self.sim.nodes[service.node])):
+            if not (service.running and service.members and self.real.is_healthy(self.sim.nodes[service.node])):
                 continue
-            if sid in services.stuck or (service.node, sid) in services.missing_images:
+            has_faults = not self.real.can_run(service.node, sid, GROUP_PARTS)
+            if has_faults or self.real.cannot_end(service.node, sid, GROUP_PARTS):
                 continue
             running = services.running_parts(service.node, sid)
             if any(part not in running and (sid, part) not in services.failing_parts for part in GROUP_PARTS):
                 yield f"{sid} runs only {running}"
 
-    def _await_reaction(self) -> None:
-        """Run for ``limit_s``, or until nothing changes, the status is true, and hacore has no service to start."""
-        end_s = self.sim.now + self.limit_s
+    def _await_idle(self, end_s: float) -> None:
+        """Run until nothing changes and the status is true, but at most until ``end_s``."""
         while self.sim.now < end_s:
             before = state_fingerprint(self.sim)
             self.sim.run(self.sim.timing.monitor_s)
-            if state_fingerprint(self.sim) != before or any(self._find_untruths(view := self.read_view())):
-                continue
-            is_halted = view.has_master and (view.manager.disarm or view.manager.shutdown)
-            if is_halted or not any(self._is_needlessly_down(view, sid) for sid in view.services):
+            view = self.read_view()
+            if state_fingerprint(self.sim) == before and not any(self._find_open_violations(view)):
                 return
-            advance(self.sim, end_s - self.sim.now)
 
-    def _is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
-        if view.services[sid].requested != "started" or self.operator.find_nodes(sid):
+    def _find_open_violations(self, view: ClusterView) -> Iterator[str]:
+        yield from self._truth.find_untruths(view)
+        yield from self._dependencies.find_survivors(view)
+
+    def is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
+        """Whether the service should run and could run somewhere, but a required part of it does not."""
+        if view.services[sid].requested != "started" or self.real.is_up(sid):
             return False
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
             if not self.operator.is_running(earlier):
@@ -405,17 +397,17 @@ class OperationChecker:
         replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
         has_data = self._can_bring_data(view, sid, name) and all(self._has_replica(view, name, it) for it in replicas)
         is_allowed = rules.allows(sid, name) and name not in view.manager.maintenance
-        passes_checks = all(self._passes(name, check) for check in rules.select(NodeCheck, companions))
+        passes_checks = all(self.real.passes(name, check) for check in rules.select(NodeCheck, companions))
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
         has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
-        has_images = self.sim.services.missing_images.isdisjoint(product([name], wanted))
-        return self._is_healthy(node) and has_data and has_images and is_allowed and passes_checks and has_place
+        can_run = all(self.real.can_run(name, it) for it in wanted)
+        return self.real.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
         """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
         services, home = self.sim.services, self.sim.nodes[view.services[sid].node]
-        is_held = sid in services.with_local_data & services.stuck and self._is_healthy(home)
+        is_held = sid in services.with_local_data & services.stuck and self.real.is_healthy(home)
         return node == home.name or not is_held
 
     def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
@@ -429,6 +421,16 @@ class OperationChecker:
         commands = re.findall(r"`hacore ([^`]*)`", condition.text)
         return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
 
+    def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
+        """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
+        codes, node = {it.code for it in conditions}, self.sim.nodes[view.services[sid].node]
+        if codes.isdisjoint(FIXED_BY_HAND):
+            return False
+        has_fault = bool(node.hanging or node.failing_requests)
+        node.hanging.clear()
+        node.failing_requests.clear()
+        return self._repair_service(sid) or has_fault
+
     def _run_command(self, *words: str) -> bool:
         sim, operator = self.sim, self.operator
         match words:
@@ -440,13 +442,12 @@ class OperationChecker:
                 operator.give_command(f"fence {node}")
             case "fencing", "confirm", node:
                 sim.power_off(node, "an operator makes sure that it is off")
-                advance(sim, self.limit_s)
+                self._await_loss()
                 operator.confirm_off(node)
             case "set", sid, "--state", state:
-                sim.services.stuck.discard(sid)  # the warning asks to fix the cause first
-                sim.end_leak(sid)
+                self._repair_service(sid)  # the warning asks to fix the cause first
                 operator.request(sid, state)
-                advance(sim, sim.timing.failover_with_master_s)
+                sim.run(sim.timing.failover_with_master_s)
                 operator.request(sid, "started")
             case "dismiss", *names:
                 for sid in [sid for sid, container in sim.services.leaking.items() if container in names]:
@@ -458,12 +459,28 @@ class OperationChecker:
                 return False
         return True
 
+    def _await_loss(self) -> None:
+        """Run until the master has reacted to a node that an operator has switched off."""
+        self.disturbances.end()
+        self.sim.run(2 * self.sim.timing.failover_with_master_s)
+
+    def _repair_service(self, sid: str) -> bool:
+        """End the faults of the service's operations, and return whether it had any."""
+        services = self.sim.services
+        keys = [key for key in services.faults.operations if key[1] == sid]
+        has_fault = bool(keys) or sid in services.stuck or sid in services.leaking
+        for key in keys:
+            del services.faults.operations[key]
+        services.stuck.discard(sid)
+        self.sim.end_leak(sid)
+        return has_fault
+
     def _add_elsewhere(self, sid: str) -> None:
         """Switch the service's node off, remove the service, and add it on a node that could run it."""
         resource, view = self.operator.resources[sid], self.read_view()
         self.sim.power_off(resource.node, "an operator makes sure that it is off")
         self.operator.configure(sid, None)
-        advance(self.sim, self.limit_s)
+        self._await_loss()
         candidates = (name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
         resource.node = next(candidates, resource.node)  # the node that was switched off may have been the only one
         self.operator.configure(sid, resource)
@@ -472,6 +489,14 @@ class OperationChecker:
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         """Follow the decisions of masters, and the operations of workers."""
+        if type(request) is Read:
+            self._truth.sample_if_due()
+        elif type(request) is Start:
+            self._truth.record_arrival(process.node.name, request.sid)
+        elif type(request) is Migrate:
+            self._truth.record_arrival(request.target, request.sid)
+        elif type(request) is CollectOutcomes and any(outcome.code == HANG_NOTICE for outcome in answer):
+            self._hung_nodes.add(process.node.name)
         if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
             self._follow_worker(process, request)
         if type(request) is Start or (type(request) is RestartMembers and request.member):
@@ -507,6 +532,9 @@ class OperationChecker:
         """Check that each running service that is stopped or moved has a reason, and that the history names it."""
         old, new = (decision.seen[STATUS].value or {}).get("services", {}), decision.status.get("services", {})
         self._dependencies.record_decision(decision.seen)
+        for sid in new.keys() & old:
+            if old[sid]["state"] != new[sid]["state"]:
+                self._follow_stop(decision, sid, old[sid]["state"], new[sid]["state"])
         for sid, record in old.items():
             if not (record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES):
                 continue
@@ -517,6 +545,10 @@ class OperationChecker:
                 reasons += self._dependencies.explain_stop(decision.seen, sid)
             if not reasons:
                 self.sim.checker.fail(properties.CALM, f"{change} without a reason")
+            if new[sid]["state"] != "request_stop" and "an operator" not in reasons:
+                is_drain = new[sid]["state"] == "relocate" and record["node"] in status.maintenance
+                fails = self.real.find_symptoms(record["node"], sid, "stop", parts=list_parts(sid))
+                self.disturbances.record_move(sid, is_failing_drain=is_drain and bool(fails))
             entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
             history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
             if not any(reason in history for reason in reasons):
@@ -524,23 +556,24 @@ class OperationChecker:
                     properties.CALM, f"{change} for one of {reasons}, but the history has '{history}'"
                 )
 
+    def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
+        """Note whether a stop is hacore's own: from its request to its end, no operator has wanted it."""
+        resource, commands = resources_of(decision.seen).get(sid), commands_of(decision.seen).queue
+        is_commanded = any(command.text.startswith(f"stop {sid} ") for command in commands)
+        is_requested = resource is None or resource.state != "started" or decision.status.get("shutdown")
+        if is_commanded or is_requested or "request_stop" not in {old_state, new_state}:
+            self._own_stops.discard(sid)
+        elif new_state == "request_stop":
+            self._own_stops.add(sid)
+
     def on_daemon_started(self, process: SimProcess) -> None:
         if process.kind == "lrm":
             self._dependencies.excuse_starts(process.node)
 
     def on_node_off(self, node: Node, reason: str) -> None:
-        """Ignore the event."""
-
-
-def _list_warnings(view: ClusterView, sid: str) -> list[Condition]:
-    """Return the warnings about the cluster, the service's node and the service."""
-    node = view.services[sid].node
-    return [
-        it
-        for it in find_conditions(view)
-        if it.code.is_warning
-        if it.code.subject is Subject.CLUSTER or it.is_about(Subject.NODE, node) or it.is_about(Subject.SERVICE, sid)
-    ]
+        self._truth.record_power_loss(node)
+        if reason in {"watchdog", "fencing device"}:
+            self.disturbances.record_reset(node)
 
 
 def _holds_place(record: ServiceRecord, node: str) -> bool:

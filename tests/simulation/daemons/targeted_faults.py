@@ -157,7 +157,7 @@ class TargetedFaultInjector(FaultInjector):
         """Return a function that injects a fault, which hits the target with this probability."""
         self._targeted_count += 1
         return partial(
-            self._inject,
+            self.inject,
             f"targeted {self._targeted_count}",
             Random(self.target_rng.random()),
             partial(self._run_targeted, kind, hit_probability),

@@ -1,0 +1,74 @@
+"""Count what hacore's own remedies cost while nothing else changes: the part of Calm about repeated moves and resets.
+
+Each single move may have a reason, and each reset a cause. But a remedy that has not helped must not go on.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from math import inf, log2
+
+from hacore.core.protocol import properties
+from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.simulator import Simulator
+
+FREE_MOVES = 2
+"""How often a running service may be moved before the moves must slow down."""
+MAX_DELAY_FACTOR = 64
+"""The delay before a return to a node doubles up to this multiple of ``failback_delay_s``."""
+
+
+class DisturbanceCounter:
+    """Raises ViolationError for a move or a reset too many."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self._sim, self._since_s = sim, inf
+        self._moves, self._failed_drains = Counter[str](), set[str]()
+        self._resets_left = 0
+
+    def begin(self, settling_s: float) -> None:
+        """Count from zero, after the time in which the last faults and commands may still have effects."""
+        sim = self._sim
+        self._since_s = sim.unskipped_s + settling_s
+        self._moves.clear()
+        self._failed_drains.clear()
+        self._resets_left = len(self._list_causes())
+
+    def end(self) -> None:
+        """Stop counting, because faults or commands follow."""
+        self._since_s = inf
+
+    def _list_causes(self) -> set[str]:
+        """Return the faults that justify a reset. One that several nodes or services share justifies only one."""
+        sim = self._sim
+        causes = {sid for sid, resource in Operator(sim).resources.items() if resource.fence_if_stuck}
+        for node in sim.nodes.values():
+            causes |= node.hanging | {kind for kind, _ in node.failing_requests}
+        return causes | ({"hangs"} & {*sim.services.faults.operations.values()})
+
+    def record_move(self, sid: str, *, is_failing_drain: bool) -> None:
+        """Count that a master moves a running service."""
+        sim = self._sim
+        if (elapsed_s := sim.unskipped_s - self._since_s) < 0:
+            return
+        self._moves[sid] += 1
+        delays = elapsed_s / sim.timing.failback_delay_s
+        if self._moves[sid] > FREE_MOVES + log2(1 + delays) + delays / MAX_DELAY_FACTOR:
+            sim.checker.fail(properties.CALM, f"{sid} is moved {self._moves[sid]} times in {elapsed_s:.0f} s")
+        if is_failing_drain and sid in self._failed_drains:
+            sim.checker.fail(properties.CALM, f"{sid} is drained again, although its stop has failed")
+        if is_failing_drain:
+            self._failed_drains.add(sid)
+
+    def record_reset(self, node: Node) -> None:
+        """Count that a watchdog or a fence device ends a node."""
+        sim = self._sim
+        if sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
+            return
+        others = [other for other in sim.nodes.values() if other is not node and other.powered and not other.cut_off]
+        if sim.needs_majority and 2 * len(others) <= len(sim.nodes):
+            sim.checker.fail(properties.CALM, f"{node.name} is reset, although the store's quorum needs it")
+        self._resets_left -= 1
+        if self._resets_left < 0:
+            sim.checker.fail(properties.CALM, f"{node.name} is reset without a cause, or again for the same one")

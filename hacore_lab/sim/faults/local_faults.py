@@ -1,0 +1,326 @@
+"""Runs with one lasting fault in a cluster that otherwise works, with the default timing: the fault must stay local.
+
+Among many random faults, nearly everything that hacore does has some excuse. Here it has none, so these runs show
+whether healthy services are left alone, and how soon hacore notices and repairs a failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
+from hacore.core.documents.schema import RULES, Resource, dump, settings_of
+from hacore.core.protocol import properties
+from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
+from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts, name_part
+from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK
+from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.faults.truth_checker import MAX_MONITOR_INTERVALS, SAMPLE_INTERVAL_S, list_warnings
+from hacore_lab.sim.faults.workload import GROUP_SID, MEMBER_NAMES
+from hacore_lab.sim.part_faults import ANY, OPERATIONS, Operation, Symptom
+from hacore_lab.sim.simulator import Simulator
+
+DEFAULT_TIMING = Timing.from_settings(PRESETS["default"])
+RUNS_PER_SEED = 2
+"""Consecutive seeds take the kinds in turn, so that a few seeds cover all of them."""
+FEATURES = ("prefer", "avoid", "together", "apart", "spread", "order", "requires", "health", "memory", "balance")
+FEATURE_PROBABILITY = 0.1
+BOOT_TIMES_S = (10.0, 120.0)
+SETUP_S = 40.0
+"""The longest wait for the starts and moves that the configuration causes."""
+SHORT_WATCH_S, LONG_WATCH_S = 45.0, 240.0
+"""For how long the fault is watched at least. The long time covers two fencings for a hang."""
+LAST_MINUTE_S, MAX_LATE_STARTS = 60.0, 5
+"""How often a service that keeps failing may still be started at the end of the long time."""
+CROWD = 5
+"""So many sick services on one node are more than it has workers, by default."""
+ENDING_SYMPTOMS: Sequence[Symptom] = ("fails", "times_out")
+FAILING_REQUESTS = (("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("crm", Read))
+
+
+class LocalFaults(FaultInjector):
+    """Injects one fault. It hits the service ``sid``, or that service's node ``home``."""
+
+    def __init__(self, sim: Simulator, fault_kinds: Sequence[str], keep: Collection[str] | None) -> None:
+        super().__init__(sim, fault_kinds, keep)
+        self.sid = self.home = self.part = ""
+        self.sick: set[str] = set()
+        """The services that hacore may disturb."""
+        self.watch_s = SHORT_WATCH_S
+        self.is_looping = False
+        """Whether the part fails on each node, again and again."""
+        self.preparations: Mapping[str, Callable[[], object]] = {
+            "crash_loop_apart": partial(self._relate, lambda sids: ResourceAffinity(sids, "negative", strict=False)),
+            "dependent_stop": partial(self._relate, lambda sids: StartOrder(sids[:1], sids[1:2], restart=True)),
+            "failback": partial(self._relate, lambda sids: NodeAffinity(sids[:1], {self.home: 1})),
+            "optional_member": self._add_optional_member,
+            "crowd": self._add_crowd,
+            "unhealthy": lambda: self._change_service(self.sid, health=QUICK_CHECK),
+        }
+        self.local_kinds: Mapping[str, Callable[[], str]] = {
+            "crash_loop": lambda: self._loop(self.rng.choice([self.home, ANY])),
+            "crash_loop_apart": partial(self._loop, ANY),
+            "start_here": lambda: self._fail_start(self.home),
+            "start_everywhere": partial(self._fail_start, ANY),
+            "failback": self._fail_preferred_node,
+            "monitor": self._fail_monitor,
+            "stop": self._fail_stop,
+            "drain": self._fail_drain,
+            "dependent_stop": self._fail_dependent_stop,
+            "unhealthy": self._stop_answering_for_good,
+            "optional_member": self._fail_optional_member,
+            "crowd": self._fail_crowd,
+            "hang": self._hang_home,
+            "shared_hang": self._hang_everywhere,
+            "hang_without_spare": self._hang_without_spare,
+            "exception": self._raise_exceptions,
+            "bad_boot": self._boot_badly,
+        }
+
+    def prepare(self, kind: str, rng: Random) -> None:
+        """Choose the subject of the fault, and configure what its kind needs, and some other features."""
+        self.rng, resources = rng, self.operator.resources
+        self.sid = rng.choice(sorted(resources))
+        self.home = resources[self.sid].node
+        if preparation := self.preparations.get(kind):
+            preparation()
+        for feature in FEATURES:
+            if rng.random() < FEATURE_PROBABILITY:
+                self.inject(feature, Random(rng.random()), self.features[feature])
+
+    def strike(self, kind: str, rng: Random) -> None:
+        """Inject the fault."""
+        self.home, self.sick = self.operator.resources[self.sid].node, {self.sid}
+        self.part = self.part or rng.choice(list_parts(self.sid))
+        self.inject(kind, rng, self.local_kinds[kind])
+
+    def crash(self, sid: str, part: str) -> str:
+        for node in self.operator.find_nodes(sid):
+            self.sim.services.crash(node, sid, part)
+        return f"{part} crashes" if part == sid else f"{part} of {sid} crashes"
+
+    # ------------------------------------------------------------------------------------------------ preparations
+
+    def _relate(self, make_rule: Callable[[list[str]], Rule]) -> None:
+        """Add a rule. ``make_rule`` gets the sick service, and up to two others."""
+        others = sorted(self.operator.resources.keys() - {self.sid})
+        rules = {"local": make_rule([self.sid, *self.rng.sample(others, min(2, len(others)))])}
+        if others and not compile_rules(rules, self.operator.members).infeasible:
+            self._write(RULES, dump(rules))
+
+    def _add_optional_member(self) -> None:
+        self._provide_group()
+        self.sid, self.part = GROUP_SID, self.rng.choice(GROUP_PARTS)
+        self._change_service(GROUP_SID, optional_members=[MEMBER_NAMES[GROUP_PARTS.index(self.part)]])
+
+    def _add_crowd(self) -> None:
+        for number in range(CROWD):
+            self.operator.configure(f"ct:sick{number}", Resource(self.home))
+
+    # ------------------------------------------------------------------------------------------- faults of services
+
+    def _break(self, where: str, operation: Operation, symptom: Symptom | None = None) -> str:
+        """Let an operation of the part go wrong. By default it fails, at once or at its timeout."""
+        key = where, self.sid, self.part, operation
+        if symptom is None:
+            symptom = ENDING_SYMPTOMS[self.rng.randrange(len(ENDING_SYMPTOMS))]
+        return self.break_operation(key, symptom)
+
+    def _loop(self, where: str) -> str:
+        self.is_looping, self.watch_s = where == ANY, LONG_WATCH_S
+        return self.begin_crash_loop(where, self.sid, self.part)
+
+    def _fail_start(self, where: str) -> str:
+        if where == ANY:
+            self.is_looping, self.watch_s = True, LONG_WATCH_S
+        return f"{self._break(where, 'start')}; {self.crash(self.sid, self.part)}"
+
+    def _fail_preferred_node(self) -> str:
+        self.watch_s = LONG_WATCH_S
+        return self._fail_start(self.home)
+
+    def _fail_monitor(self) -> str:
+        text = self._break(self.rng.choice([self.home, ANY]), "monitor")
+        return f"{text}; {self.crash(self.sid, self.part)}" if self.rng.randrange(3) else text
+
+    def _fail_stop(self) -> str:
+        return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, self.rng.choice(list_parts(self.sid)))}"
+
+    def _fail_drain(self) -> str:
+        self.sick, self.watch_s = {self.sid, *self.sim.nodes[self.home].running}, LONG_WATCH_S / 2
+        return f"{self._break(self.home, 'stop')}; {self._give_command(f'enable-node-maintenance {self.home}')}"
+
+    def _fail_dependent_stop(self) -> str:
+        """Let the stop that the crash of a required service causes fail, but only for a while."""
+        rule = rules_of(self.sim.store.read((RULES,))).get("local")
+        if not isinstance(rule, StartOrder):
+            return ""
+        [required] = rule.after
+        self.sick.add(required)
+        self.sim.schedule(SHORT_WATCH_S, self.sim.services.faults.operations.clear)
+        text = self._break(self.home, "stop")
+        return f"{text}, for {SHORT_WATCH_S:g} s; {self.crash(required, list_parts(required)[0])}"
+
+    def _stop_answering_for_good(self) -> str:
+        self.sim.services.never_healthy |= {(self.home, name_part(self.sid, self.part))}
+        return f"{self.sid} does not answer on {self.home}, also after a restart"
+
+    def _fail_optional_member(self) -> str:
+        """Let an operation of the optional member fail. The required ones count as healthy, so they may crash next."""
+        operation, self.sick = self.rng.choice(OPERATIONS), set()
+        text = self._break(ANY, operation)
+        return f"{text}; {self.crash(self.sid, self.part)}" if operation == "start" else text
+
+    def _fail_crowd(self) -> str:
+        self.sick = {sid for sid in self.operator.resources if sid.startswith("ct:sick")}
+        operation = self.rng.choice(OPERATIONS)
+        for sid in sorted(self.sick):
+            self.break_operation((ANY, sid, sid, operation), "times_out")
+            self.crash(sid, sid)
+        return f"{CROWD} services crash, and each {operation} of them times out"
+
+    # ---------------------------------------------------------------------------------------------- faults of nodes
+
+    def _hang_home(self) -> str:
+        self.watch_s = LONG_WATCH_S
+        if self._flip_coin():
+            self.sick |= self.sim.nodes[self.home].running
+            text = self._hang_disk(self.home)
+        else:
+            text = self._break(self.home, self.rng.choice(OPERATIONS), "hangs")
+        return f"{text}; {self.crash(self.sid, self.part)}"
+
+    def _hang_everywhere(self) -> str:
+        """Let a file server stall for all nodes. It has the programs of two services, or the nodes' own state."""
+        sids, self.watch_s = sorted(self.operator.resources), LONG_WATCH_S
+        if not self.rng.randrange(4):
+            self.sick = {*sids}
+            return "; ".join([*map(self._hang_disk, self.sim.nodes), self.crash(self.sid, self.part)])
+        other = self.rng.choice(sids)
+        self.sick.add(other)
+        for sid in sorted(self.sick):
+            self.break_operation((ANY, sid, ANY, "start"), "hangs")
+        # If both hung at once, each node would see that it is not the cause.
+        crash = partial(self.inject, "later crash", self.rng, partial(self.crash, other, list_parts(other)[0]))
+        self.sim.schedule(self.rng.uniform(0, LONG_WATCH_S / 2), crash)
+        return f"starts of {self.sid} and {other} hang on all nodes; {self.crash(self.sid, self.part)}, later {other}"
+
+    def _hang_without_spare(self) -> str:
+        """Let a node hang that the store's quorum needs, because another one is off."""
+        if not (others := sorted(self.sim.nodes.keys() - {self.home})):
+            return ""
+        text = self._destroy_node(self.rng.choice(others))
+        self.sick = {*self.operator.resources}
+        return f"{text}; {self._hang_home()}"
+
+    def _raise_exceptions(self) -> str:
+        kind, request = failing = self.rng.choice(FAILING_REQUESTS)
+        is_shared = kind == "lrm" and not self.rng.randrange(3)
+        names = list(self.sim.nodes) if is_shared else [self.home]
+        self.watch_s = LONG_WATCH_S
+        for name in names:
+            self.sim.nodes[name].failing_requests.add(failing)
+            self.sick |= self.sim.nodes[name].running
+        text = f"each {request.__name__} of the {kind} raises an exception on {', '.join(names)}"
+        return f"{text}; {self.crash(self.sid, self.part)}"
+
+    def _boot_badly(self) -> str:
+        """Let all nodes lose their power, so that no master sees one of them leave. That one cannot work afterwards."""
+        self.sick = {*self.operator.resources}
+        text = self.rng.choice([self._remove_watchdog, self._break_lrm])(self.home)
+        for name in self.sim.nodes:
+            self.sim.power_off(name, "power")
+            self.sim.schedule(1.0, partial(self.sim.boot, name))
+        return f"all nodes lose their power; {text}"
+
+    def end_lasting_faults(self) -> None:
+        self._disabled_nodes |= self.sim.nodes.keys()
+        super().end_lasting_faults()
+
+
+class LocalFaultRun(FaultRun):
+    """The run ``number`` of a seed. ``kind`` selects the fault; by default, the seed and the number do."""
+
+    injector: LocalFaults
+
+    def __init__(self, seed: int, number: int, services: Mapping[str, str], kind: str = "", **options: Any) -> None:
+        super().__init__(seed, services, make_injector=LocalFaults, timing=DEFAULT_TIMING, **options)
+        kinds = list(self.injector.local_kinds)
+        self.kind = kind or kinds[(seed * RUNS_PER_SEED + number) % len(kinds)]
+        self._rng, self._real = Random(f"{seed} local {number}"), self.operation.real
+
+    def _run_phases(self, *, converge: bool) -> None:
+        sim, faults = self.sim, self.injector
+        sim.needs_majority, sim.boot_s = len(sim.nodes) >= MIN_STORE_MEMBERS, self._rng.choice(BOOT_TIMES_S)
+        sim.clones.registering.update(sim.nodes)
+        sim.start_cluster(self.services)
+        faults.prepare(self.kind, Random(self._rng.random()))
+        self._await_setup()
+        faults.strike(self.kind, Random(self._rng.random()))
+        self.operation.disturbances.begin(0.0)
+        end_s = sim.now + faults.watch_s
+        stops = self._count_needless_stops()
+        sim.run(self._rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
+        crashed = self._check_restart()
+        if faults.is_looping:
+            sim.run(end_s - LAST_MINUTE_S - sim.now)
+            self._check_loop()
+        self.operation.watch(end_s - sim.now)
+        for (sid, part), count in self._count_needless_stops().items():
+            if sid != crashed and count > stops.get((sid, part), count):
+                sim.checker.fail(properties.CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
+        self.operation.check_availability()
+        self.operation.disturbances.end()
+        faults.end_lasting_faults()
+        faults.await_convergence()
+
+    def _await_setup(self) -> None:
+        sim, operator = self.sim, self._real.operator
+        end_s, status = sim.now + SETUP_S, None
+        while sim.now < end_s and not (operator.status == status and operator.is_running(*operator.resources)):
+            status = operator.status
+            sim.run(sim.timing.monitor_s)
+
+    def _count_needless_stops(self) -> dict[tuple[str, str], int]:
+        """Return the stops of each required part that neither the fault, a rule nor the load may touch."""
+        faults, snapshot = self.injector, self.sim.store.read(("",))
+        affected = {*faults.sick}
+        for rule in rules_of(snapshot).values():
+            # A neighbor that fails on all nodes is no reason to leave.
+            if not (faults.is_looping and isinstance(rule, ResourceAffinity) and not rule.strict):
+                affected.update(rule.resources, rule.after if isinstance(rule, StartOrder) else ())
+        sids = () if settings_of(snapshot).rebalance else self._real.operator.resources.keys() - affected
+        parts = [(sid, part) for sid in sids for part in self._real.list_required_parts(sid)]
+        return {(sid, part): self._real.count_calls("stop", sid, part) for sid, part in parts}
+
+    def _check_restart(self) -> str:
+        """Crash a healthy service, if possible next to the fault, and check that it is soon back. Returns its id."""
+        sim, faults, real = self.sim, self.injector, self._real
+        healthy = [sid for sid in sorted(real.operator.resources.keys() - faults.sick) if real.is_up(sid)]
+        near = [sid for sid in healthy if sid in sim.nodes[faults.home].running]
+        if not healthy:
+            return ""
+        sid = faults.sid if faults.sid in healthy else self._rng.choice(near or healthy)
+        faults.inject("crash", self._rng, partial(faults.crash, sid, self._rng.choice(real.list_required_parts(sid))))
+        limit_s = MAX_MONITOR_INTERVALS * sim.timing.monitor_s
+        if not sim.run(limit_s, lambda: real.is_up(sid)) and self.operation.is_needlessly_down(
+            self.operation.read_view(), sid
+        ):
+            sim.checker.fail(properties.AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
+        return sid
+
+    def _check_loop(self) -> None:
+        """Check that a service that has failed for minutes has a warning all the time, and is started only seldom."""
+        sim, sid = self.sim, self.injector.sid
+        starts, end_s = self._real.count_calls("start", sid, self.injector.part), sim.now + LAST_MINUTE_S
+        while sim.now < end_s:
+            sim.run(SAMPLE_INTERVAL_S)
+            if not list_warnings(self.operation.read_view(), sid):
+                sim.checker.fail(properties.TRUTH, f"{sid} keeps failing, but has no warning")
+        starts = self._real.count_calls("start", sid, self.injector.part) - starts
+        if starts > MAX_LATE_STARTS:
+            sim.checker.fail(properties.CALM, f"{sid} keeps failing, and is still started {starts} times per minute")

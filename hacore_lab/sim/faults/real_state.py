@@ -1,0 +1,80 @@
+"""What really holds in a simulated cluster, whatever its documents say. The checkers judge hacore by this."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from hacore.core.documents.schema import RESOURCES
+from hacore_lab.sim.cluster_state import list_parts
+from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.part_faults import Operation, Symptom
+from hacore_lab.sim.simulator import Simulator
+
+
+class RealState:
+    """Answers questions about the simulated machines and their faults."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self.sim, self.operator = sim, Operator(sim)
+
+    # -------------------------------------------------------------------------------------------------------- nodes
+
+    def is_connected(self, node: Node) -> bool:
+        return node.powered and self.sim.can_reach_store(node)
+
+    def is_healthy(self, node: Node) -> bool:
+        return self.is_connected(node) and node.can_work and not node.shutdown_kind
+
+    def passes(self, node: str, check: str) -> bool:
+        return self.sim.services.check_outcomes.get((node, check), "passed") == "passed"
+
+    # ----------------------------------------------------------------------------------------------------- services
+
+    def list_required_parts(self, sid: str) -> list[str]:
+        optional = (self.sim.store[RESOURCES].value or {}).get(sid, {}).get("optional_members", ())
+        return [part for part in list_parts(sid) if part.partition(":")[2] not in optional]
+
+    def list_missing_parts(self, node: str, sid: str) -> list[str]:
+        """Return the required parts that do not run on the node."""
+        running = self.sim.services.running_parts(node, sid)
+        return [part for part in self.list_required_parts(sid) if part not in running]
+
+    def is_up(self, sid: str) -> bool:
+        """Whether all required parts of the service run."""
+        return any(not self.list_missing_parts(node, sid) for node in self.operator.find_nodes(sid))
+
+    def find_symptoms(self, node: str, sid: str, *operations: Operation, parts: Collection[str] = ()) -> set[Symptom]:
+        """Return how these operations go wrong on the node, for the given parts or else the required ones."""
+        faults, parts = self.sim.services.faults, parts or self.list_required_parts(sid)
+        found = (faults.find_symptom(node, sid, part, operation) for part in parts for operation in operations)
+        return set(filter(None, found))
+
+    def can_run(self, node: str, sid: str, parts: Collection[str] = ()) -> bool:
+        """Whether no fault keeps the given parts, or else the required ones, from starting and staying up there."""
+        services, parts = self.sim.services, parts or self.list_required_parts(sid)
+        crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
+        is_missing = (node, sid) in services.missing_images
+        return not (crashes or is_missing or self.find_symptoms(node, sid, "monitor", "start", parts=parts))
+
+    def cannot_end(self, node: str, sid: str, parts: Collection[str] = ()) -> bool:
+        """Whether a fault keeps hacore from verifying the end of the given parts, or else of the required ones."""
+        services = self.sim.services
+        is_held = sid in services.stuck or sid in services.leaking
+        return is_held or bool(self.find_symptoms(node, sid, "monitor", "stop", parts=parts))
+
+    def runs_undisturbed(self, sid: str) -> bool:
+        """Whether the service runs on a healthy node, and nothing keeps its monitor from confirming that."""
+        if not self.operator.is_running(sid):
+            return False
+        services, [name] = self.sim.services, self.operator.find_nodes(sid)
+        node = self.sim.nodes[name]
+        is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
+        is_obscured = sid in services.hidden | services.hanging | node.hanging
+        has_fault = bool(self.find_symptoms(name, sid, "monitor", "start", "stop"))
+        return self.is_healthy(node) and not (is_busy or is_obscured or has_fault)
+
+    def count_calls(self, verb: str, sid: str, part: str = "") -> int:
+        """Return how often hacore has tried to ``start`` or ``stop`` the part, or any part, on any node."""
+        calls, parts = self.sim.services.driver_calls, [part] if part else list_parts(sid)
+        return sum(calls[verb, node, sid, it] for node in self.sim.nodes for it in parts)

@@ -1,0 +1,199 @@
+"""Check the property Truth: ``status``, ``why waiting`` and the metrics show what the simulated machines do.
+
+While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.core.documents.node_reports import HANGS_REPORT, describe_defects
+from hacore.core.documents.schema import NOT_RUNNING_STATES
+from hacore.core.protocol import properties
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
+from hacore.core.protocol.requests import STATE_DISK
+from hacore.node.history.cluster_history import ClusterHistory
+from hacore_lab.sim.faults.real_state import RealState
+from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.simulator import Simulator
+
+MAX_MONITOR_INTERVALS = 4
+"""For how long a statement may be wrong while faults happen, in addition to the time until a node counts as offline."""
+SAMPLE_INTERVAL_S = 3.0
+"""The time between two checks while faults happen. An active master renews its lock at least once in between."""
+_GENERAL_CODES = frozenset(
+    {
+        WarningCode.NO_ACTIVE_MASTER,
+        WarningCode.DISARMED,
+        WarningCode.SHUT_DOWN,
+        WarningCode.NODE_OFFLINE,
+        WarningCode.NODE_FENCING,
+        WarningCode.NODE_DEFECTIVE,
+        WarningCode.DAEMON_STALLED,
+        WarningCode.NODE_SHUTTING_DOWN,
+    }
+)
+"""The warnings that are about each service of the cluster, or of a node."""
+
+
+class Untruth(NamedTuple):
+    """A wrong statement about a node or a service."""
+
+    subject: str
+    text: str
+    patience: int = 1
+    """How many times the usual bound it may last while faults happen."""
+
+
+def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
+    """Return the warnings that may explain why the service is down."""
+    node = view.services[sid].node
+    is_hanging = not HANGS_REPORT.read(view.snapshot, node).keys().isdisjoint({sid, STATE_DISK})
+
+    def is_relevant(condition: Condition) -> bool:
+        if condition.code.subject is Subject.SERVICE:
+            is_obstacle = condition.code.severity is Severity.OBSTACLE or condition.code is WarningCode.CRASH_LOOP
+            return condition.subject == sid and is_obstacle
+        if condition.code is WarningCode.NODE_HANGING:
+            return condition.subject == node and is_hanging
+        return condition.code in _GENERAL_CODES and condition.subject in {"", node}
+
+    return list(filter(is_relevant, find_conditions(view)))
+
+
+class TruthChecker:
+    """Finds wrong statements, and raises ViolationError for one that lasts too long."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self.sim, self.real = sim, RealState(sim)
+        self._next_sample_s = 0.0
+        self._master_revision = 0
+        self._wrong_since_s: dict[tuple[Untruth, object], float] = {}
+        self._lost_at_boot: set[tuple[str, str]] = set()
+        """Nodes, each with a service that ended with the node's power, and has not been there since."""
+
+    def read_view(self) -> ClusterView:
+        """Return what a command would show on a machine that reaches the store."""
+        node = self.sim.nodes.get(self.real.operator.find_master())
+        crm = node.daemons.get("crm") if node else None
+        has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
+        snapshot = self.sim.store.read(("",))
+        return ClusterView(snapshot, self.sim.now, has_master=has_master, votes=self.sim.count_votes())
+
+    # ----------------------------------------------------------------------------------------- while faults happen
+
+    def record_power_loss(self, node: Node) -> None:
+        self._lost_at_boot |= {(node.name, sid) for sid in node.running}
+
+    def record_arrival(self, node: str, sid: str) -> None:
+        self._lost_at_boot.discard((node, sid))
+
+    def sample_if_due(self) -> None:
+        """Check that no statement has been wrong for longer than the bound, while nothing has changed its subject."""
+        now_s, timing = self.sim.unskipped_s, self.sim.timing
+        if now_s < self._next_sample_s:
+            return
+        self._next_sample_s = now_s + SAMPLE_INTERVAL_S
+        last_revision, self._master_revision = self._master_revision, self.sim.store[MANAGER_LOCK_KEY].revision
+        earlier_s, self._wrong_since_s = self._wrong_since_s, {}
+        if last_revision == self._master_revision or not (view := self.read_view()).has_master:
+            return  # all states are shown as the last known ones
+        bound_s = MAX_MONITOR_INTERVALS * timing.monitor_s + timing.offline_s
+        for untruth in self._find_wrong_states(view):
+            key = untruth, self._mark_progress(view, untruth.subject)
+            since_s = self._wrong_since_s[key] = earlier_s.get(key, now_s)
+            if now_s - since_s >= untruth.patience * bound_s:
+                self.sim.checker.fail(properties.TRUTH, f"{untruth.text}, for {now_s - since_s:.0f} s")
+
+    def _mark_progress(self, view: ClusterView, subject: str) -> object:
+        """Return a value that changes whenever a statement may have been right between two samples."""
+        if (service := view.services.get(subject)) is None:
+            return self.sim.store[heartbeat_key(subject)].revision
+        node = self.sim.nodes.get(service.node)
+        disturbances = node and (node.boot_number, node.failed_call_s, len(node.kills_s))
+        return service.request_id, self.real.count_calls("start", subject), disturbances
+
+    # --------------------------------------------------------------------------------------------------- statements
+
+    def find_untruths(self, view: ClusterView) -> Iterator[str]:
+        """Yield all wrong statements."""
+        if view.needs_master and not view.has_master:
+            return  # all states are shown as the last known ones
+        yield from (untruth.text for untruth in self._find_wrong_states(view))
+        for sid in view.services:
+            answer = explain_waiting(view, ClusterHistory(), sid).short
+            if not self._is_true_answer(sid, answer):
+                yield f"`why waiting` answers '{answer}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
+        for metric, labels, value in list_state_samples(view.nodes, view.services):
+            if not self._is_true_sample(view, metric, labels, value):
+                yield f"the metric {metric}{labels} is {value:g}"
+
+    def _find_wrong_states(self, view: ClusterView) -> Iterator[Untruth]:
+        for name, node in self.sim.nodes.items():
+            state = view.get_node_state(name)
+            if view.is_online(name) and not self.real.is_connected(node):
+                yield Untruth(name, f"{name} is shown as {state}, but is off or cut off")
+            if state in OFFLINE_STATES and self.real.is_healthy(node):
+                yield Untruth(name, f"{name} is shown as {state}, but works")
+        for sid, service in view.services.items():
+            nodes = self.real.operator.find_nodes(sid)
+            if service.running:
+                yield from self._check_running(view, sid)
+            elif service.state == "started" and self.real.runs_undisturbed(sid):
+                yield Untruth(sid, f"{sid} runs on {service.node}, and can be monitored, but is not shown as running")
+            if service.state in NOT_RUNNING_STATES and nodes:
+                yield Untruth(sid, f"{sid} is shown as {service.state}, but runs on {nodes}", patience=2)
+            if service.requested == "started" and not self.real.is_up(sid) and not list_warnings(view, sid):
+                text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
+                yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
+
+    def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
+        service = view.services[sid]
+        running = self.sim.services.running_parts(service.node, sid)
+        if not view.is_online(service.node):
+            yield Untruth(sid, f"{sid} is shown as running on {service.node}, which is not online", patience=0)
+        elif not running and self._has_registered_since(service.node, sid):
+            yield Untruth(sid, f"{sid} is shown as running on {service.node}, which has booted since", patience=0)
+        elif missing := self.real.list_missing_parts(service.node, sid):
+            yield Untruth(sid, f"{sid} is shown as running on {service.node}, but {missing} does not run there")
+        for member in service.members:
+            if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
+                yield Untruth(sid, f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}")
+            if member.id not in running and not list_warnings(view, sid):
+                yield Untruth(sid, f"{member.id} of {sid} is down without a warning", patience=3)
+
+    def _has_registered_since(self, name: str, sid: str) -> bool:
+        """Whether the store shows a boot of the node that has ended the service."""
+        has_registered = name in self.sim.clones.registering and bool(self.sim.nodes[name].daemons)
+        return has_registered and (name, sid) in self._lost_at_boot
+
+    def _is_true_answer(self, sid: str, answer: str) -> bool:
+        """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
+        nodes, resource = self.real.operator.find_nodes(sid), self.real.operator.resources.get(sid)
+        if "waits for nothing" not in answer or resource is None or resource.state == "ignored":
+            return True
+        return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
+
+    def _is_true_sample(self, view: ClusterView, metric: str, labels: Sequence[str], value: float) -> bool:
+        find_nodes = self.real.operator.find_nodes
+        match metric, *labels:
+            case "hacore_node_state", node, ("online" | "maintenance"):
+                return self.real.is_connected(self.sim.nodes[node])
+            case "hacore_node_check_passing", node, check:
+                # No document shows that an LRM is missing until a service waits for it.
+                is_unnoticed = not (self.sim.nodes[node].can_start_lrm or describe_defects(view.snapshot, node))
+                return not value or self.real.passes(node, check) or is_unnoticed
+            case "hacore_service_state", sid, node, "started":
+                return find_nodes(sid) in ([], [node])
+            case "hacore_service_running", sid:
+                return not value or bool(find_nodes(sid))
+            case "hacore_service_health", sid, "healthy":
+                return bool(find_nodes(sid))
+        return True

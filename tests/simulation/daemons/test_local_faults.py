@@ -1,0 +1,19 @@
+"""One lasting fault in a cluster that otherwise works stays local."""
+
+from __future__ import annotations
+
+import pytest
+
+from hacore_lab.sim.faults.fault_injection import assign_round_robin
+from hacore_lab.sim.faults.local_faults import LocalFaultRun
+from tests.simulation.tracing import untraced
+
+KINDS = ("start_here", "failback", "unhealthy", "hang", "bad_boot", "dependent_stop", "drain")
+SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(10)]
+
+
+@untraced  # a replay cannot raise the exceptions
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("kind", KINDS)
+def test_fault_stays_local(kind: str, seed: int) -> None:
+    LocalFaultRun(seed, 0, assign_round_robin(4, 3), kind).run()
