@@ -15,7 +15,7 @@ from math import inf
 from typing import Any
 
 from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
-from hacore.core.documents.schema import STATUS
+from hacore.core.documents.schema import SETTINGS, STATUS, settings_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
 from hacore_lab.sim.request_handlers import PROBE_GIVE_UP_S
@@ -115,7 +115,12 @@ def longest_timer_s(sim: Simulator) -> float:
         PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in sim.services.faults.operations.values() else 0.0,
         *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_times),
         *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
-        *(LRM_START_S + 2 * timing.lock_ttl_s for node in sim.nodes.values() if not node.can_start_lrm),
+        _find_stall_s(sim),
+        *(
+            LRM_START_S + 2 * timing.lock_ttl_s + timing.overdue_s
+            for node in sim.nodes.values()
+            if not node.can_start_lrm
+        ),
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
             check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)
@@ -131,6 +136,17 @@ def longest_timer_s(sim: Simulator) -> float:
         ),
     )
     return max(waits_s) + 2 * _longest_cycle_s(timing)
+
+
+def _find_stall_s(sim: Simulator) -> float:
+    """Return how long it may take until evidence has expired, and a stalled daemon is reported; 0 without a fault."""
+    has_fault = sim.services.unresponsive or sim.services.faults.operations
+    expiry_s = sim.timing.monitor_s + sim.timing.overdue_s
+    if any(node.failing_requests or (node.powered and node.disabled_daemons) for node in sim.nodes.values()):
+        return expiry_s + max(
+            settings_of(sim.store.read((SETTINGS,))).hang_limit_s, LRM_START_S + sim.timing.lock_ttl_s
+        )
+    return expiry_s if has_fault else 0.0
 
 
 def _longest_cycle_s(timing: Timing) -> float:

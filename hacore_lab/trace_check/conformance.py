@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from hacore.core.documents.progress import progress_key
+from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
@@ -175,7 +175,7 @@ def _writes_lock(
 
 
 def _list_heartbeat_keys(node: str) -> set[str]:
-    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm")}
+    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm"), mark_key(node)}
 
 
 def _writes_renewal(node: str, writes: Writes) -> bool:

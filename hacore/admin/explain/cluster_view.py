@@ -24,6 +24,7 @@ from hacore.core.documents.node_reports import (
     ServiceProblem,
     describe_defects,
     describe_failed_check,
+    describe_hang,
     find_problem,
     read_current,
     reports_on_new_service,
@@ -73,7 +74,7 @@ from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import STATE_DISK, WHOLE, Busy, Health, Snapshot, Votes
+from hacore.core.protocol.requests import ENDED_THREAD, STATE_DISK, WHOLE, Busy, Health, Snapshot, Votes
 
 
 class MasterStatus(Struct, frozen=True):
@@ -563,8 +564,8 @@ class ClusterView:
             return self._outdated_nodes[node]
         if lrm.mode == "shutdown" or record.request_id in lrm.not_running:  # no record shows the stops for a shutdown
             return "that node stops its services for a shutdown"
-        if HANGS_REPORT.read(self.snapshot, node).keys() & {sid, STATE_DISK}:
-            return "an operation on it hangs, or that node's disk does"
+        if hangs := HANGS_REPORT.read(self.snapshot, node).keys() & {sid, STATE_DISK, ENDED_THREAD}:
+            return describe_hang(min(hangs))
         return "no recent check has confirmed that" if record.request_id in self._unconfirmed else ""
 
     @cached_property

@@ -71,7 +71,9 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         return
     if hangs and not defect:
         problem = f"services on {name} may be down, because {' and '.join(map(describe_hang, hangs))}{sparing}"
-        yield Condition(WarningCode.NODE_HANGING, name, problem, "; ".join(["check its storage", *remedies]))
+        yield Condition(
+            WarningCode.NODE_HANGING, name, problem, "; ".join(["check its storage and its journal", *remedies])
+        )
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
             problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"

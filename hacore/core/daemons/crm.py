@@ -295,6 +295,8 @@ class Mastership:
     def __init__(self) -> None:
         self.lock = Document(None, 0)
         """As last read or written."""
+        self.has_campaigned = False
+        """Whether this process has tried to take the lock."""
         self.elected_round_s = -1.0
         """The beginning of the round in which the CRM last became master."""
         self._observed_round_s = -1.0
@@ -477,7 +479,11 @@ class Crm(Daemon):
         yield from ()
         if not self.quorate:
             return {}
-        return self._report_expiries() | self.lrm_watch.make_reports(self.now_s, is_missing=self._is_lrm_missing())
+        has_lock = self.granted and self.node not in self.watch.observations.expired
+        reports = self.lrm_watch.make_reports(
+            self.snapshot, self.now_s, is_missing=self._is_lrm_missing(), has_lock=has_lock
+        )
+        return self._report_expiries() | reports
 
     def _is_lrm_missing(self) -> bool:
         # While the store refuses the writes of this CRM, the LRM cannot take its lock either.
@@ -512,8 +518,10 @@ class Crm(Daemon):
 
     def _lock_expired(self) -> bool:
         lock = Lock.from_document(self.mastership.lock)
+        # A CRM that fails in each first round as master would otherwise take its lock again and again, and keep it.
+        has_failed_at_once = lock.renewals == 0 and not self.mastership.has_campaigned
         return (
-            lock.owner == self.node
+            (lock.owner == self.node and not has_failed_at_once)
             or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
             or (lock.owner in self.watch.observations.lost and lock.owner in self._nodes_with_devices())
         )
@@ -564,7 +572,7 @@ class Crm(Daemon):
 
     @performs(protocol.TAKE_MANAGER_LOCK)
     def _take(self) -> RequestGenerator[None]:
-        before = Lock.from_document(self.mastership.lock)
+        before, self.mastership.has_campaigned = Lock.from_document(self.mastership.lock), True
         if before.owner != self.node:  # another master may have followed a service to a node that has booted since
             self.power_offs.forget(self.power_offs.revisions)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))

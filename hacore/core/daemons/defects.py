@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
-from hacore.core.documents.schema import Status, lrm_of
+from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall
+from hacore.core.documents.schema import Status, lrm_of, settings_of, status_summary_of
 from hacore.core.manager.node_lifecycle import has_released_lock
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import HANG_NOTICE, JSON, STATE_DISK, Outcome, Snapshot
@@ -44,14 +45,32 @@ class Stopwatch:
         self._observed_s = now_s if holds else None
 
 
+class StallWatch:
+    """One daemon's report that the other one of its node is stalled. A daemon whose rounds fail cannot report that."""
+
+    def __init__(self, daemon: str, timing: Timing) -> None:
+        self._daemon, self._timing = daemon, timing
+        self.stall_time = Stopwatch(timing)
+
+    def update(self, defects: dict[str, str], snapshot: Snapshot, node: str, now_s: float, *, counts: bool) -> None:
+        """Add the defect to ``defects`` when the stall has counted for ``hang_limit_s``, and remove it at its end."""
+        key = name_stall(self._daemon)
+        has_stalled = is_stalled(snapshot, node, self._daemon, self._timing)
+        self.stall_time.observe(now_s, holds=has_stalled and counts)
+        if not has_stalled:
+            defects.pop(key, None)
+        elif 0 < settings_of(snapshot).hang_limit_s <= self.stall_time.elapsed_s:
+            defects[key] = describe_stall(self._daemon)
+
+
 class DefectReporter:
     """An LRM's reports: of what hangs on its node, and of the node's defects."""
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
         self.hang_times: dict[str, Stopwatch] = {}
-        """By STATE_DISK, and by service whose job hangs."""
-        self.probation_time = Stopwatch(timing)
+        """By STATE_DISK, ENDED_THREAD, and service whose job hangs."""
+        self.probation_time, self.crm_watch = Stopwatch(timing), StallWatch("crm", timing)
 
     def take_notices(self, outcomes: tuple[Outcome, ...]) -> tuple[Outcome, ...]:
         """Note what hangs now, and return the other outcomes."""
@@ -60,7 +79,7 @@ class DefectReporter:
         return tuple(outcome for outcome in outcomes if outcome.code != HANG_NOTICE)
 
     def make_reports(
-        self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None
+        self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None, can_write: bool
     ) -> dict[str, JSON]:
         """Return the reports that differ from those just read. ``can_open_watchdog`` is None if that is unknown."""
         node, hangs = duties.node, {}
@@ -69,6 +88,7 @@ class DefectReporter:
             hangs[subject] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
         published = DEFECTS_REPORT.read(snapshot, node)
         defects = dict(published)
+        self.crm_watch.update(defects, snapshot, node, now_s, counts=can_write)
         if can_open_watchdog:
             defects.pop(WATCHDOG, None)
         elif can_open_watchdog is not None:
@@ -91,14 +111,17 @@ class LrmWatch:
 
     def __init__(self, node: str, timing: Timing) -> None:
         self._node, self.limit_s = node, LRM_START_S + timing.lock_ttl_s
-        self.absence_time = Stopwatch(timing)
+        self._timing = timing
+        self.absence_time, self.stall_watch = Stopwatch(timing), StallWatch("lrm", timing)
 
     def is_lrm_awaited(self, snapshot: Snapshot, status: Status) -> bool:
-        """Whether services wait for the LRM, and the documents show no reason why it should not take its lock."""
+        """Whether services or a failover would wait for the LRM, and the documents show no reason for its absence."""
         is_marked = status.nodes.get(self._node) == "fence"
         if status.is_disarming() or is_marked or DEFECTS_REPORT.read(snapshot, self._node):
             return False
         records = [record for record in status.services.values() if record.node == self._node]
+        if not records:
+            return is_stalled(snapshot, self._node, "lrm", self._timing)
         if any(record.state in _STATES_WITH_JOB for record in records):
             return True
         frozen = {record.request_id for record in records if record.state == "freeze"}
@@ -106,9 +129,19 @@ class LrmWatch:
         # After an orderly release, an update may take any time, and the services run meanwhile.
         return is_stopped_for_reboot or (bool(frozen) and not has_released_lock(snapshot, self._node))
 
-    def make_reports(self, now_s: float, *, is_missing: bool) -> dict[str, JSON]:
-        """Return the report of the defect, if the LRM has been missing for too long. The LRM withdraws it."""
+    def make_reports(self, snapshot: Snapshot, now_s: float, *, is_missing: bool, has_lock: bool) -> dict[str, JSON]:
+        """Return the report of a defect, if the LRM has been missing or stalled for too long.
+
+        The LRM itself withdraws the report that it is missing.
+        """
+        published = DEFECTS_REPORT.read(snapshot, self._node)
+        defects = dict(published)
+        self.stall_watch.update(defects, snapshot, self._node, now_s, counts=has_lock)
         self.absence_time.observe(now_s, holds=is_missing)
-        if self.absence_time.elapsed_s < self.limit_s:
-            return {}
-        return DEFECTS_REPORT.make_writes(self._node, {NO_LRM: "its LRM does not run, or cannot take its lock"}, {})
+        if self.absence_time.elapsed_s >= self.limit_s:
+            defects[NO_LRM] = "its LRM does not run, or cannot take its lock"
+        writes = DEFECTS_REPORT.make_writes(self._node, defects, published)
+        is_marked = status_summary_of(snapshot).nodes.get(self._node) == "fence"
+        if is_marked and self.stall_watch.stall_time.is_running:  # the LRM may fail before it reads the mark
+            writes[mark_key(self._node)] = True
+        return writes

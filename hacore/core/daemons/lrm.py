@@ -22,6 +22,7 @@ from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     PRESENCE_REPORT,
 )
+from hacore.core.documents.progress import mark_key
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import (
     ADMITTED,
@@ -310,6 +311,7 @@ class Lrm(Daemon):
         The state changed before the interrupted action, so the next round continues after it, as if the action had no
         answer; the tables provide for that in every state. That round reads no documents, which may have caused the
         exception. So even if each attempt fails, the lock is renewed in between, and services are left alone.
+        If that lasts, the node's CRM reports a defect.
         """
         self.granted = self.quorate = False
         self.deadline.was_accepted = False
@@ -427,7 +429,10 @@ class Lrm(Daemon):
     @store_checks(protocol.LOCK_OWNED)
     def _lock_owned(self) -> dict[str, int] | None:
         is_own = Lock.from_document(self.lease.lock).owner == self.node
-        return {agent_lock_key(self.node): self.lease.lock.revision} if is_own else None
+        revisions = {agent_lock_key(self.node): self.lease.lock.revision}
+        if self.round.is_recovering:  # an LRM that cannot read the status would keep its lock despite a fence mark
+            revisions[mark_key(self.node)] = self.snapshot[mark_key(self.node)].revision
+        return revisions if is_own else None
 
     @store_checks(protocol.NO_FENCE_MARK)
     def _no_fence_mark(self) -> dict[str, int] | None:
@@ -552,7 +557,11 @@ class Lrm(Daemon):
         reports |= yield from self._run_node_checks()
         if self.quorate:
             reports |= self.defects.make_reports(
-                self.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
+                self.snapshot,
+                self.duties,
+                self.now_s,
+                can_open_watchdog=self.deadline.can_open(),
+                can_write=self.granted,
             )
         self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
         return reports

@@ -45,7 +45,7 @@ from hacore.core.documents.schema import (
     static_stats_of,
 )
 from hacore.core.protocol.durations import Timing, start_pause_s
-from hacore.core.protocol.requests import JSON, STATE_DISK, Health, Snapshot
+from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health, Snapshot
 
 T = TypeVar("T")
 
@@ -354,7 +354,8 @@ def describe_defects(snapshot: Snapshot, node: str) -> str:
 
 def describe_hang(subject: str) -> str:
     """Return a key of the report of hangs as a clause about the node."""
-    return "the disk with its state does not answer" if subject == STATE_DISK else f"an operation on {subject} hangs"
+    of_node = {STATE_DISK: "the disk with its state does not answer", ENDED_THREAD: "a thread of its LRM has ended"}
+    return of_node.get(subject, f"an operation on {subject} hangs")
 
 
 def find_last_reason(snapshot: Snapshot, sid: str, node: str) -> str:

@@ -37,6 +37,11 @@ def progress_key(node: str, daemon: str) -> str:
     return heartbeat_key(f"{node}/{daemon}")
 
 
+def mark_key(node: str) -> str:
+    """Return the key that a CRM rewrites while its node is marked for fencing, and the node's LRM is stalled."""
+    return heartbeat_key(f"{node}/mark")
+
+
 def read_progress(snapshot: Snapshot, key: str) -> LastRound | None:
     """Return a daemon's progress, or the time of a heartbeat; None if the document is absent or invalid."""
     try:
@@ -61,6 +66,11 @@ def is_stalled(snapshot: Snapshot, node: str, daemon: str, timing: Timing) -> bo
     progress = read_progress(snapshot, progress_key(node, daemon))
     # The time of day may have been set back.
     return progress is None or abs(heartbeat.at_s - progress.at_s) > timing.overdue_s
+
+
+def name_stall(daemon: str) -> str:
+    """Return the key of the daemon's stall in a node's report of defects."""
+    return f"stalled {daemon}"
 
 
 def describe_stall(daemon: str) -> str:

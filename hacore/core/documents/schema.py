@@ -595,7 +595,7 @@ class Settings(msgspec.Struct, omit_defaults=True):
     ] = 1.0
     hang_limit_s: Annotated[
         float,
-        Setting("A node is fenced if its disk or a job has been reported to hang for this long; 0: never.", minimum=0),
+        Setting("A node is fenced if its disk, a job or a daemon has been stuck for this long; 0: never.", minimum=0),
     ] = 60.0
     max_workers: Annotated[
         int, Setting("How many services a node starts, stops or moves at the same time, besides light ones.", minimum=1)

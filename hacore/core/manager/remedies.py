@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
+from hacore.core.documents.progress import is_stalled, name_stall
 from hacore.core.documents.schema import (
     PAIR_KEY,
     CrashLoop,
@@ -26,6 +27,7 @@ from hacore.core.documents.schema import (
     lrm_of,
     settings_of,
     status_summary_of,
+    timing_or_default,
 )
 from hacore.core.manager.node_lifecycle import is_from_this_boot
 from hacore.core.protocol.durations import Timing, start_pause_s
@@ -54,7 +56,7 @@ def find_faults(snapshot: Snapshot, node: str) -> dict[str, str]:
 
 
 def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> list[NodeFailure]:
-    """Return the failures to remember for these kinds of faults by node, and for a hang that may have the same cause.
+    """Return the failures to remember for these kinds of faults by node, and for a younger one of the same kind.
 
     A stall of shared storage begins and ends at slightly different times on the nodes. Without this memory, the last
     node to recover would seem to be the only one that hangs.
@@ -62,6 +64,10 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
     found = [(node, kind) for node, kinds in faults.items() for kind in kinds]
     if any(kind == HANG for _, kind in found):
         found += [(node, HANG) for node in faults if _read_hangs(snapshot, node)]
+    for daemon in ("lrm", "crm"):
+        if any(kind == name_stall(daemon) for _, kind in found):
+            timing = timing_or_default(snapshot)
+            found += [(node, name_stall(daemon)) for node in faults if is_stalled(snapshot, node, daemon, timing)]
     return [NodeFailure(node, _FAULT_PREFIX + kind) for node, kind in found]
 
 

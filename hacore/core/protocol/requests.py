@@ -459,6 +459,8 @@ HANG_NOTICE = "hangs"
 """The code of such an outcome for a job that is past its deadline. The host repeats it as long as the job hangs."""
 STATE_DISK = "disk"
 """Stands for the disk with the node's state in a :data:`HANG_NOTICE`, in place of a service."""
+ENDED_THREAD = "thread"
+"""The same for the work of a thread of the LRM that an unexpected exception has ended."""
 
 
 @dataclass(frozen=True, slots=True)

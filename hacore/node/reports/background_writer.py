@@ -26,8 +26,7 @@ class BackgroundWriter:
         self._thread.start()
 
     def submit(self, task: Callable[[], object]) -> None:
-        """Queue a task. Never waits. The task is dropped if the disk hangs, and an OSError that it raises is
-        ignored."""
+        """Queue a task. Never waits. The task is dropped if the disk hangs, and its exceptions are ignored."""
         if self._tasks.qsize() < MAX_QUEUED:
             self._tasks.put(task)
 
@@ -42,5 +41,5 @@ class BackgroundWriter:
 
     def _run(self) -> None:
         while task := self._tasks.get():
-            with suppress(OSError):
+            with suppress(Exception):  # a lost line is no reason to fence the node
                 task()

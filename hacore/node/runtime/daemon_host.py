@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -31,6 +32,7 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import die_with_parent
+from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.node.config.machine import load_config, open_store, state_path
 from hacore.node.history.event_types import WARNING
@@ -82,6 +84,8 @@ class DaemonHost(ABC, Generic[D]):
         self.trace = Trace(self.home / "trace" / f"{daemon.name}.jsonl", daemon.node, daemon.name)
         self.trace.write_start(daemon.timing, self.instance)
         self.history = HistoryWriter(observer, self.home, self.connect_as_operator, self.warn)
+        self.has_lost_thread = False
+        """Whether an unexpected exception has ended a task whose failure no caller handles."""
         self.handlers: Handlers = {
             Clock: lambda _: now_s(),
             WallClock: lambda _: time_of_day_s(),
@@ -99,6 +103,10 @@ class DaemonHost(ABC, Generic[D]):
     def run_round(self) -> Sleep | None:
         """Run one round; None if the daemon has ended."""
         return run_requests(self.daemon.run_round(), self.handlers, self.trace.write_request)
+
+    def can_start_afresh(self) -> bool:
+        """Whether the daemon may exit at any time, to be started again."""
+        return True
 
     def follow_round(self) -> None:
         """Begin the background work that is due after a round. This must not wait."""
@@ -118,8 +126,11 @@ class DaemonHost(ABC, Generic[D]):
 
     def run(self) -> None:
         """Run rounds until the daemon ends."""
+        threading.excepthook = self._record_lost_thread
         self.signals.open()
         while sleep := self.run_round():
+            if self.has_lost_thread and self.can_start_afresh():
+                raise RuntimeError("a necessary thread has ended")
             self.follow_round()
             if self.store.is_replaced and not self.signals.pending:
                 os.kill(self.init_pid, signal.SIGUSR2)  # after that restart, the machine is refused and reported
@@ -130,6 +141,11 @@ class DaemonHost(ABC, Generic[D]):
         self.store.close()
         self.notifier.finish()
         self.background.finish()
+
+    def _record_lost_thread(self, arguments: threading.ExceptHookArgs) -> None:
+        if isinstance(arguments.thread, Task):  # the watch of the store is none, because it only saves time
+            self.has_lost_thread = True
+        threading.__excepthook__(arguments)
 
     def emit(self, event: EmitEvent) -> None:
         """Log and record an event, and notify the operator, without waiting."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.protocol.requests import (
+    ENDED_THREAD,
     HANG_NOTICE,
     STATE_DISK,
     CloseWatchdog,
@@ -108,6 +109,8 @@ class LrmHost(DaemonHost[Lrm]):
         hanging = self.workers.list_hanging()
         if self.disk.is_hanging:
             hanging.append(STATE_DISK)
+        if self.has_lost_thread:
+            hanging.append(ENDED_THREAD)
         return (*self.workers.collect_outcomes(request), *(Outcome("", subject, HANG_NOTICE) for subject in hanging))
 
     def observe_documents(self, snapshot: Snapshot) -> None:
@@ -122,9 +125,12 @@ class LrmHost(DaemonHost[Lrm]):
         try:
             return super().run_round()
         except Exception as problem:
-            if not self.watchdog.is_open:
+            if self.can_start_afresh():
                 raise
             return run_requests(self.daemon.abandon_round(problem), self.handlers, self.trace.write_request)
+
+    def can_start_afresh(self) -> bool:
+        return not self.watchdog.is_open
 
     def follow_round(self) -> None:
         if self.daemon.quorate:

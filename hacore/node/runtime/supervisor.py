@@ -147,11 +147,20 @@ class NodeSupervisor:
             if self._is_held(daemon):
                 self.start_at_s[daemon] = now_s() + HOLD_POLL_INTERVAL_S
             elif not (daemon == "watchdog" and self._activate_spare()):
-                self.pids[daemon], self.started_s[daemon] = self._start(daemon), now_s()
-                if daemon == "lrm":
-                    self.may_leave_services = False
-                    if self.is_shutting_down:
-                        self.final_starts += 1
+                self._try_to_start(daemon)
+
+    def _try_to_start(self, daemon: str) -> None:
+        """Start a daemon, or try again later. If this process failed, all daemons would end, and the node be reset."""
+        self.started_s[daemon] = now_s()
+        if daemon == "lrm" and self.is_shutting_down:
+            self.final_starts += 1
+        try:
+            self.pids[daemon] = self._start(daemon)
+        except OSError:  # the machine is out of processes or memory; the other daemon reports the stall
+            self.start_at_s[daemon] = now_s() + RESTART_INTERVAL_S
+            return
+        if daemon == "lrm":
+            self.may_leave_services = False
 
     def _is_held(self, daemon: str) -> bool:
         """Whether an update keeps the daemon down after its orderly exit."""

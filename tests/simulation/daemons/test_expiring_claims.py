@@ -11,8 +11,10 @@ from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.rules import StartOrder
-from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, Read, Spawn, Transact
+from hacore.core.documents.schema import SETTINGS
+from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, DescribeServices, Read, Spawn, Transact
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import TIMING
@@ -144,3 +146,68 @@ def test_evidence_costs_no_transactions() -> None:
     cluster.assert_never(30, lambda: not cluster.operator.is_running(APP))
     assert all("lock/agent/n1" in written for written in keys)
     assert 0 < sum("heartbeat/n1/lrm" in written for written in keys) < len(keys) / 2
+
+
+# ------------------------------------------------------------------------------------------------- stalled daemons
+
+HANG_LIMIT_S = 10.0
+REACTION_S = EXPIRY_S + HANG_LIMIT_S + 2 * TIMING.failover_with_master_s
+
+
+def make_cluster(*sids: str) -> CheckedCluster:
+    cluster = CheckedCluster(*sids)
+    cluster.sim.needs_majority = True
+    cluster.sim.write(SETTINGS, {"hang_limit_s": HANG_LIMIT_S})
+    cluster.sim.run(5)
+    return cluster
+
+
+@pytest.mark.parametrize("failing", [("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("crm", Read)], ids=str)
+def test_node_whose_rounds_keep_failing_loses_its_service(failing: tuple[str, type]) -> None:
+    cluster = make_cluster()
+    cluster.sim.nodes["n1"].failing_requests.add(failing)
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.wait_until(REACTION_S + TIMING.isolation_s, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    cluster.sim.nodes["n1"].failing_requests.clear()
+    cluster.wait_until(REACTION_S, lambda: not cluster.list_warnings("n1"))
+    assert cluster.boot_numbers() == [2, 1, 1]
+
+
+@pytest.mark.parametrize("kind", [Spawn, Read])
+def test_rounds_that_fail_on_all_nodes_reset_none(kind: type) -> None:
+    cluster = make_cluster()
+    for node in cluster.sim.nodes.values():
+        node.failing_requests.add(("lrm", kind))
+        cluster.sim.run(6)
+    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
+    assert all(WarningCode.NODE_DEFECTIVE in cluster.list_warnings(name) for name in cluster.sim.nodes)
+    for node in cluster.sim.nodes.values():
+        node.failing_requests.clear()
+        cluster.assert_never(6, lambda: count_resets(cluster) > 0)
+    assert [observe(cluster, sid) for sid in (APP, DB, OTHER)] == ["running"] * 3
+
+
+def test_failing_rounds_cost_no_quorum() -> None:
+    cluster = make_cluster(APP, DB)
+    cluster.sim.power_off("n3", "power")
+    fail_requests(Spawn)(cluster)
+    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
+    assert WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n1")
+
+
+def test_standby_without_an_lrm_gets_no_service() -> None:
+    cluster = make_cluster(APP, DB)
+    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 1000)
+    cluster.wait_until(
+        EXPIRY_S + LRM_START_S + REACTION_S, lambda: WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n3")
+    )
+    assert Planner(cluster.checker.read_view().snapshot).node_down("n1").nodes[APP] == "n2"
+
+
+def test_master_that_fails_in_each_first_round_is_replaced() -> None:
+    cluster = make_cluster()
+    master = cluster.operator.find_master()
+    cluster.sim.nodes[master].failing_requests.add(("crm", DescribeServices))
+    cluster.sim.kill(cluster.get_daemon(master, "crm"))
+    cluster.wait_until(REACTION_S, lambda: cluster.operator.find_master() not in {master, ""})
+    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)

@@ -29,7 +29,7 @@ from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol import requests
 from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
-from hacore.core.protocol.requests import LeaseMessage, PowerOff, PowerOutcome, Read, Transact
+from hacore.core.protocol.requests import JSON, LeaseMessage, PowerOff, PowerOutcome, Read, Transact
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
 from hacore.core.protocol.tables import crm_table as table
 from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
@@ -256,10 +256,17 @@ def test_manager_lock_is_taken_early_only_from_a_lost_node_with_a_device(
     crm: CrmBench, owner: str, free_s: float
 ) -> None:
     crm.put(SETTINGS, WITH_DEVICE)
-    revision = crm.put(MANAGER_LOCK_KEY, Lock(owner))
+    revision = crm.put(MANAGER_LOCK_KEY, Lock(owner, renewals=1))
     for at_s in (100, 109.5, 110, 129.5, 130):
         assert crm.finds(table.LOCK_EXPIRED, at_s) == (at_s >= free_s)
     assert crm.get_checks(table.MANAGER_LOCK_SEEN) == {MANAGER_LOCK_KEY: revision}
+
+
+def test_own_lock_that_was_never_renewed_is_taken_again_only_by_the_same_process(crm: CrmBench) -> None:
+    crm.put(MANAGER_LOCK_KEY, Lock("n1"))
+    assert not crm.finds(table.LOCK_EXPIRED)
+    crm.perform(table.TAKE_MANAGER_LOCK)
+    assert crm.finds(table.LOCK_EXPIRED)
 
 
 @pytest.mark.parametrize(("signals", "event"), [((), "lock_released_idle"), (("restart",), "lock_released")])
@@ -386,6 +393,24 @@ def test_missing_lrm_is_reported_unless_it_has_an_excuse(crm: CrmBench, excuse: 
         crm.read(at_s=at_s)
         reports = crm.serve(crm.daemon.make_reports())
     assert ("defects/n1" in reports) == (not excuse)
+
+
+@pytest.mark.parametrize("excuse", ["", "outage", "released"])
+def test_stalled_lrm_is_reported_until_it_completes_a_round(crm: CrmBench, excuse: str) -> None:
+    def report(at_s: float) -> dict[str, JSON]:
+        crm.put("lock/agent/n1", Lock("" if excuse == "released" else "n1"))
+        crm.put(heartbeat_key("n1"), {"at_s": at_s})
+        crm.read(at_s=at_s)
+        return crm.serve(crm.daemon.make_reports())
+
+    crm.put(STATUS, Status(nodes={"n1": "fence"}, services={WEB: ServiceRecord("fence", "n1", "7")}))
+    crm.daemon.granted = excuse != "outage"
+    *_, early, due = (report(at_s) for at_s in range(100, 165, 5))
+    expected = {"defects/n1": {"stalled lrm": "its LRM completes no rounds"}, "heartbeat/n1/mark": True}
+    assert ("defects/n1" in early, due) == (False, {} if excuse else expected)
+    crm.put("defects/n1", expected["defects/n1"])
+    crm.put("heartbeat/n1/lrm", {"at_s": 165})
+    assert report(165) == {"defects/n1": {}}
 
 
 # ---------------------------------------------------------------------------------------------------------- fencing

@@ -856,3 +856,11 @@ def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench) -> None:
     lrm.perform(HEARTBEAT)
     assert renew(115) == {"at_s": 1101, "unconfirmed": ["7"]}
     assert "heartbeat/n1/lrm" not in lrm.list_asked(Transact)[0].writes
+
+
+@pytest.mark.parametrize("is_recovering", [False, True])
+def test_renewal_without_a_read_fails_after_the_crm_has_seen_a_mark(lrm: LrmBench, is_recovering: bool) -> None:
+    lrm.daemon.round.is_recovering = is_recovering
+    lrm.put("heartbeat/n1/mark", True)
+    lrm.perform(table.RENEW_LOCK, given=(table.LOCK_OWNED,))
+    assert lrm.holds(GRANTED) != is_recovering

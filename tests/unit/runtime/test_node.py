@@ -135,3 +135,18 @@ def test_held_lrm_starts_once_for_a_shutdown(node: NodeSupervisor, monkeypatch: 
         end_daemon(node, "lrm", 0, monkeypatch)
         node._start_due()
     assert "lrm" not in node.pids
+
+
+def test_daemon_that_cannot_be_started_is_tried_again(node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_: str) -> int:
+        raise BlockingIOError
+
+    node._start_due()
+    end_daemon(node, "crm", 1, monkeypatch)
+    with monkeypatch.context() as patched:
+        patched.setattr(node, "_start", fail)
+        node._start_due()
+    assert (set(node.pids), node._wait_s() > 0) == ({"watchdog", "lrm"}, True)
+    node.start_at_s["crm"] = 0.0
+    node._start_due()
+    assert set(node.pids) == set(DAEMONS)

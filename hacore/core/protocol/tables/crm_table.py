@@ -75,8 +75,9 @@ POWER_OFF_DUE = Fact(
 LOCK_EXPIRED = Fact(
     "LOCK_EXPIRED",
     FactSource.LOCAL,
-    "The manager lock is free, this node's own, or was unchanged for its lifetime on this clock; or its owner is lost "
-    "and has fence devices, which only a master uses.",
+    "The manager lock is free, or was unchanged for its lifetime on this clock; or it is this node's own, unless an "
+    "earlier process has taken and never renewed it; or its owner is lost and has fence devices, which only a master "
+    "uses.",
 )
 DEPARTURE_PENDING = Fact(
     "DEPARTURE_PENDING",

@@ -1,0 +1,97 @@
+"""A real node that is alive, but whose LRM cannot do its work: it is out of processes, or has lost a thread."""
+
+import json
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hacore.linux.procfs import descendants
+from tests.support.clusters.process_cluster import ProcessCluster
+from tests.support.needs import require
+
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
+
+TIMING = {"round_s": 0.5, "monitor_s": 2.0, "call_timeout_s": 0.5, "hardware_s": 2.0}
+CGROUPS = Path("/sys/fs/cgroup")
+PIDS_ROOT = CGROUPS / "pids" if (CGROUPS / "pids").exists() else CGROUPS
+
+FAILING_EXIT_WATCHER = """
+import os, sys
+if "lrm" in sys.orig_argv and os.environ.get("HACORE_REQUEST") is not None:
+    from hacore.node.reports.monitoring import ExitWatcher
+    ExitWatcher._give_notice = lambda *_: 1 / 0
+"""
+"""A sitecustomize.py with which the thread that waits for exits ends at the first one."""
+
+
+def can_limit_processes() -> bool:
+    with suppress(OSError):
+        has_controller = PIDS_ROOT != CGROUPS or "pids" in (CGROUPS / "cgroup.subtree_control").read_text()
+        return has_controller and os.access(PIDS_ROOT, os.W_OK)
+    return False
+
+
+@contextmanager
+def forbid_new_processes(pids: list[int]) -> Iterator[None]:
+    """Let these processes start neither threads nor other processes, as on a machine that has reached its limit."""
+    group = PIDS_ROOT / f"hacore-test-{os.getpid()}"
+    group.mkdir()
+    try:
+        (group / "pids.max").write_text("0")
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                (group / "cgroup.procs").write_text(str(pid))
+        yield
+    finally:
+        for left in (group / "cgroup.procs").read_text().split():
+            with suppress(ProcessLookupError):
+                (PIDS_ROOT / "cgroup.procs").write_text(left)
+        group.rmdir()
+
+
+@contextmanager
+def run_cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
+    with closing(ProcessCluster(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
+        cluster.settle()
+        cluster.run_ok("settings", "set", "hang_limit_s=15")
+        yield cluster
+        assert cluster.detector_events("overlap") == []
+
+
+def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning: str) -> None:
+    """Kill the service. It must be shown as unknown, and then run elsewhere, after a reset of only its node."""
+
+    def is_shown_as_unknown() -> bool:
+        status: dict[str, Any] = json.loads(cluster.run_hacore("status", "--json").stdout)
+        warnings = {(it["code"], it["subject"]) for it in status["warnings"]}
+        is_unknown = status["services"][sid]["observed"] == "unknown"
+        return is_unknown and {("report_outdated", sid), (warning, node)} <= warnings
+
+    node, pid = cluster.running_services()[sid]
+    os.kill(pid, signal.SIGKILL)
+    cluster.wait_for("the service to be shown as unknown", is_shown_as_unknown)
+    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.run_hacore("metrics").stdout
+    assert "waits for nothing" not in cluster.run_hacore("why", "waiting", sid).stdout
+    cluster.wait_for("the failover", lambda: cluster.has_failed_over(node))
+    assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+
+
+@require("the controller pids of control groups", is_met=can_limit_processes())
+def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path) -> None:
+    with run_cluster(tmp_path) as cluster:
+        sid, (node, _) = min(cluster.running_services().items())
+        main = cluster.host_status()[node]["pid"]
+        with forbid_new_processes([main, *descendants(main)]):
+            check_failover_of_killed_service(cluster, sid, "daemon_stalled")
+
+
+def test_node_whose_lrm_has_lost_a_thread_loses_its_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sitecustomize.py").write_text(FAILING_EXIT_WATCHER)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with run_cluster(tmp_path) as cluster:
+        check_failover_of_killed_service(cluster, min(cluster.running_services()), "node_hanging")
