@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import re
 import threading
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -62,14 +63,15 @@ def _find_detached(mounts: Sequence[Mount]) -> Iterator[Storage]:
     """Yield file systems that are unmounted, but that an open file or a pending write keeps alive.
 
     The kernel lists each target of its writeback as MAJOR:MINOR, with major 0 for NFS and FUSE, or as TYPE-NUMBER.
+    No mount shows that number, so the targets of a type are counted: a read-only share accounts only for one of them.
     """
     if _is_container():  # it also sees the targets of other containers
         return
-    examined = LOCAL_FILESYSTEMS | {"mtd"} | {name for mount in mounts for name in (mount.device, mount.filesystem)}
-    for target in (SYSFS / "class/bdi").iterdir():
-        name = target.name.partition("-")[0]
-        if name not in examined and not re.match("[1-9][0-9]*:", name):
-            yield Storage(f"the unmounted file system {target.name}", "")
+    types = {mount.device: mount.filesystem for mount in mounts}
+    targets = Counter(target.name.partition("-")[0] for target in (SYSFS / "class/bdi").iterdir())
+    for name in targets - Counter([*types, *types.values()]):
+        if name not in LOCAL_FILESYSTEMS and not re.match("mtd$|[1-9][0-9]*:", name):
+            yield Storage(f"an unmounted file system ({name})", "")
 
 
 class SeenStorage:

@@ -198,6 +198,8 @@ class LocalHost(ServiceHost):
     """The node ``node``, whose files are below ``home``. It has no log and no store; an LRM adds both."""
 
     started: StartedConfigs
+    exempt_mounts: Collection[str] = ()
+    """The setting of that name. Until an LRM has read it, each mount is flushed."""
 
     def __init__(self, home: Path, node: str) -> None:
         self.home, self.node = home.resolve(), node
@@ -221,7 +223,8 @@ class LocalHost(ServiceHost):
     def observe_storage(
         self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
     ) -> Observations:
-        return observe_storage(sid, server_ports, is_urgent=is_urgent, skips_flush=skips_flush) or [PendingWrites("")]
+        pending = observe_storage(sid, server_ports, self.exempt_mounts, is_urgent=is_urgent, skips_flush=skips_flush)
+        return pending or [PendingWrites("")]
 
     def observe_packages(self, sid: str) -> PackageActivity | None:
         with suppress(OSError):  # the machine has no dpkg, or this user may not open its locks

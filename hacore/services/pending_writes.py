@@ -1,5 +1,5 @@
 """Wait for the writes that outlast the processes of a service. :mod:`hacore.core.evidence.storage` explains the
-barriers.
+barriers. :func:`find_hanging_mounts` finds out early whether a flush would wait.
 
 Only helper processes touch the storage, because a request to it may never return.
 """
@@ -9,8 +9,9 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from hacore.core.evidence.observations import PendingWrites, Unknown
 from hacore.core.evidence.storage import Barriers, find_pending_writes
@@ -27,11 +28,13 @@ TIMEOUT_S = 60.0
 """How long the barriers may take together."""
 MIN_ANSWER_S = 2.0
 """How long storage gets to answer after another barrier has used up the time, so that healthy storage is not blamed."""
+WATCH_TIMEOUT_S = 5.0
+"""How long a file server may take to answer before that is a warning."""
 DRAIN_S = 2.0
 """How long a closed connection may deliver its data before it is aborted."""
 POLL_INTERVAL_S, TCP_POLL_INTERVAL_S = 0.002, 0.01
 PMXCFS_TYPE = "fuse"
-"""pmxcfs has no write cache, and services must be restarted while it hangs. File servers name a subtype."""
+"""pmxcfs has no write cache, and services must be stopped while it hangs. File servers name a subtype."""
 
 # sync misses the direct writes of a killed process. So a request follows that only the server can answer.
 _FLUSH = ("sh", "-c", 'sync -f "$0"; stat -f "$0"')
@@ -42,34 +45,52 @@ _ANSWERS = tuple(
 
 
 def observe_storage(
-    sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+    sid: str,
+    server_ports: Collection[int] = (),
+    exempt_mounts: Collection[str] = (),
+    *,
+    is_urgent: bool = False,
+    skips_flush: bool = False,
 ) -> list[PendingWrites | Unknown]:
     """Return the writes that are still pending on this node after up to TIMEOUT_S. Call it after the service's end.
 
     ``server_ports`` have listened before the stop. With ``is_urgent``, closed connections get no time to deliver
     their data. With ``skips_flush``, no request is sent to disks and file servers.
     """
+    until_s = now_s() + TIMEOUT_S
     try:
-        return [*find_pending_writes(_pass_barriers(sid, server_ports, is_urgent=is_urgent, skips_flush=skips_flush))]
+        mounts = procfs.read_own_mounts()
+        disks = list_raw_disks(mounts)
+        can_see_rings = shared_storage.can_see_rings()
+        # The order follows a write: a ring holds files and sockets open, and a disk may write to either of them.
+        have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
+        silent = []
+        if not skips_flush:
+            silent = _flush_disks(sid, disks, until_s)
+            silent += _flush_file_systems(sid, _list_servers(mounts, exempt_mounts).values(), until_s)
+        writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())
+        drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())
+        unsent_to = _end_connections(server_ports, drain_s, timeout_s)
     except (OSError, ServiceError) as problem:
         return [Unknown(f"its pending writes cannot be examined: {problem}; stop it again")]
+    names = [disk.describe() for disk in disks]
+    return [*find_pending_writes(Barriers(names, not have_rings_ended, can_see_rings, silent, writing, unsent_to))]
 
 
-def _pass_barriers(sid: str, server_ports: Collection[int], *, is_urgent: bool, skips_flush: bool) -> Barriers:
-    """Wait for rings, disks, file systems and connections, and return what is still pending."""
-    # The order follows a write: a ring holds files and sockets open, and a disk may write to either of them.
-    until_s = now_s() + TIMEOUT_S
-    mounts = procfs.read_own_mounts()
-    disks = list_raw_disks(mounts)
-    can_see_rings = shared_storage.can_see_rings()
-    have_rings_ended = wait_until(lambda: not shared_storage.is_any_ring_ending(), TIMEOUT_S, POLL_INTERVAL_S)
-    silent = [] if skips_flush else [*_flush_disks(sid, disks, until_s), *_flush_file_systems(sid, mounts, until_s)]
-    writing = _await_writes(disks, 0 if can_see_rings else until_s - now_s())
-    drain_s, timeout_s = (0.0, 0.0) if is_urgent else (DRAIN_S, until_s - now_s())
-    unsent_to = _end_connections(server_ports, drain_s, timeout_s)
-    return Barriers(
-        [disk.describe() for disk in disks], not have_rings_ended, can_see_rings, silent, writing, unsent_to
-    )
+def find_hanging_mounts(home: Path, exempt_mounts: Collection[str]) -> list[str]:
+    """Return the mount points for which a flush would wait now. Raises OSError and :class:`ServiceError`.
+
+    ``home`` is the directory for lock files.
+    """
+    until_s = now_s() + WATCH_TIMEOUT_S
+    hanging = []
+    for device, point in _list_servers(procfs.read_own_mounts(), exempt_mounts).items():
+        # A request that a FUSE daemon has read cannot be killed. Its process keeps the lock, so no second one follows.
+        lock = home / f"mount-{device}.lock"
+        lock.touch(0o600)
+        if not _is_answered(point, ("flock", "--nonblock", str(lock), "stat", "-f", point), until_s):
+            hanging.append(point)
+    return hanging
 
 
 def _get_answer_s(until_s: float) -> float:
@@ -90,17 +111,24 @@ def _flush_disks(sid: str, disks: Sequence[RawDisk], until_s: float) -> list[str
     return []
 
 
-def _flush_file_systems(sid: str, mounts: Sequence[Mount], until_s: float) -> list[str]:
+def _list_servers(mounts: Sequence[Mount], exempt_mounts: Collection[str]) -> dict[str, str]:
+    """Return a mount point of each file system to flush, by device. It is exempt only if all its points are."""
+    shared = (mount for mount in mounts if is_shared(mount) and mount.filesystem != PMXCFS_TYPE)
+    return {mount.device: mount.point for mount in shared if mount.point not in exempt_mounts}
+
+
+def _flush_file_systems(sid: str, points: Iterable[str], until_s: float) -> list[str]:
     """Return the first mount point whose server has not answered, if any."""
-    points = {mount.device: mount.point for mount in mounts if is_shared(mount) and mount.filesystem != PMXCFS_TYPE}
-    for point in points.values():
-        try:
-            result = run(sid, (*_FLUSH, point), _get_answer_s(until_s), {"LC_ALL": "C"})
-        except HelperTimeoutError:
-            return [point]
-        if result.code != 0 and not result.errors.strip().endswith(_ANSWERS):
-            return [point]
-    return []
+    return next(([point] for point in points if not _is_answered(sid, (*_FLUSH, point), until_s)), [])
+
+
+def _is_answered(subject: str, command: Sequence[str], until_s: float) -> bool:
+    """Run a command that sends a request to a file server, and return whether the server has answered in time."""
+    try:
+        result = run(subject, command, _get_answer_s(until_s), {"LC_ALL": "C"})
+    except HelperTimeoutError:
+        return False
+    return result.code == 0 or result.errors.strip().endswith(_ANSWERS)
 
 
 def _await_writes(disks: Sequence[RawDisk], timeout_s: float) -> list[str]:

@@ -57,7 +57,7 @@ ASSUMPTIONS = (
     Assumption(
         "Pending writes",
         "A kill leaves writes to shared storage pending only if the node has recorded a reason for a reset. A reset "
-        "discards them, and a service that was stopped or has exited leaves none.",
+        "discards them, and a service that an LRM reports as stopped or moved leaves none.",
     ),
     Assumption(
         "Other starters",

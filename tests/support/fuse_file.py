@@ -2,7 +2,7 @@
 
 python -m tests.support.fuse_file MOUNTPOINT [OPTION=VALUE ...]
 
-With STATFS_ERRNO in the environment, statfs fails with that error.
+With STATFS_ERRNO in the environment, statfs fails with that error. With STATFS_HANGS, it is read and never answered.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import errno
 import os
 import stat
 import sys
+import threading
 from typing import Any
 
 import mfusepy
@@ -29,6 +30,8 @@ class OneFile(mfusepy.Operations):  # type: ignore[misc]
         raise mfusepy.FuseOSError(errno.ENOENT)
 
     def statfs(self, path: str) -> dict[str, int]:
+        if os.environ.get("STATFS_HANGS"):
+            threading.Event().wait()
         if code := os.environ.get("STATFS_ERRNO"):
             raise mfusepy.FuseOSError(int(code))
         return {}

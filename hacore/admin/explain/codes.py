@@ -109,6 +109,8 @@ class WarningCode(StrEnum):
     """The node's disk, or an operation on a service there, does not answer."""
     DAEMON_STALLED = auto(), Subject.NODE, Severity.OBSTACLE
     """The node is online, but its LRM or CRM completes no rounds. Without an LRM, no service can fail over to it."""
+    MOUNT_HANGING = auto(), Subject.NODE, Severity.WARNING
+    """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
     DISK_FULL = auto(), Subject.NODE, Severity.WARNING
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from shlex import quote
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -12,6 +13,7 @@ from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode
 from hacore.core.documents.node_reports import (
     DISK_REPORT,
     HANGS_REPORT,
+    MOUNTS_REPORT,
     SOFTDOG_REPORT,
     describe_defects,
     describe_hang,
@@ -78,6 +80,11 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         if not defect and view.is_stalled(name, daemon):
             problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"
             yield Condition(WarningCode.DAEMON_STALLED, name, problem, "run `journalctl -u hacore` there")
+    if hanging := MOUNTS_REPORT.read(view.snapshot, name):
+        problem = f"stops and moves on {name} will fail, because the server of {', '.join(hanging)} does not answer"
+        exempt = ",".join(dict.fromkeys([*settings_of(view.snapshot).list_exempt_mounts(), *hanging]))
+        remedy = f"reconnect it, or if no service writes there, run `hacore settings set exempt_mounts={quote(exempt)}`"
+        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         problem = f"starts on {name} may fail, because {shortage}"
         yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")

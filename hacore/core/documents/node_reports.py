@@ -164,6 +164,8 @@ HANGS_REPORT: NodeReport[dict[str, bool]] = NodeReport("hangs/", dict[str, bool]
 """What hangs on the node now, a service's job or STATE_DISK, and whether that has lasted for ``hang_limit_s``."""
 DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
+MOUNTS_REPORT: NodeReport[list[str] | None] = NodeReport("mounts/", list[str])
+"""The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
@@ -187,6 +189,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     DEFECTS_REPORT,
     HANGS_REPORT,
     DISK_REPORT,
+    MOUNTS_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     AUTHORITY_REPORT,

@@ -606,6 +606,14 @@ class Settings(msgspec.Struct, omit_defaults=True):
     light_types: Annotated[
         str, Setting("The types whose services are light unless they declare memory: proc,unit or none.", "TYPES")
     ] = "proc"
+    exempt_mounts: Annotated[
+        str,
+        Setting(
+            "Mount points that no service writes to, such as /mnt/backup,/mnt/iso. A stop does not wait for their "
+            "servers; a wrong entry can lose data.",
+            "PATHS",
+        ),
+    ] = ""
     timing: dict[str, Any] = {}
     fencing: dict[str, list[list[FenceDevice]]] = {}
     """By node: its fencing devices, in levels that are tried in order. All devices of a level must report off."""
@@ -617,6 +625,11 @@ class Settings(msgspec.Struct, omit_defaults=True):
             declared.setting.check(name, getattr(self, name))
         if not self.memory_ratio:
             raise ValueError("memory_ratio must be above 0")
+        if not all(point.startswith("/") for point in self.list_exempt_mounts()):
+            raise ValueError("exempt_mounts must be absolute paths, separated by commas")
+
+    def list_exempt_mounts(self) -> list[str]:
+        return [point.strip().rstrip("/") for point in self.exempt_mounts.split(",") if point]
 
 
 CLUSTER_SETTINGS = _find_settings(Settings)

@@ -9,6 +9,8 @@ outlasts its process has a barrier of its own:
     a closed TCP connection              the data is acknowledged, or the connection is aborted
 
 An answer alone is no barrier: a read can overtake a write, as on another path to the same disk.
+
+The second barrier, the *flush*, is not needed before a restart on the same node, whose instances share that cache.
 """
 
 from __future__ import annotations

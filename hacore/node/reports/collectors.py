@@ -21,6 +21,7 @@ from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
     DISK_REPORT,
     LOAD_REPORT,
+    MOUNTS_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     Lack,
@@ -46,6 +47,7 @@ from hacore.node.stores import Store, StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
+from hacore.services.pending_writes import find_hanging_mounts
 
 T = TypeVar("T")
 
@@ -171,6 +173,19 @@ class DiskCollector(Collector[str]):
         finally:
             self._deadline_s = inf
         return f"{self._home} has less than {MIN_FREE_MIB} MiB free" if is_full else ""
+
+
+class MountCollector(Collector[list[str]]):
+    """Sends a request to each file server regularly. Otherwise a hang would show only when a stop or a move fails."""
+
+    report = MOUNTS_REPORT
+    interval_s = 10.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+
+    def collect(self, duties: NodeDuties) -> list[str]:
+        return find_hanging_mounts(self._home, duties.settings.list_exempt_mounts())
 
 
 MONITORS_PER_INTERVAL = 3

@@ -38,6 +38,7 @@ from hacore.node.reports.collectors import (
     Collector,
     DiskCollector,
     LoadCollector,
+    MountCollector,
     PrerequisiteCollector,
     ReportPublisher,
     SoftdogCollector,
@@ -77,6 +78,7 @@ class LrmHost(DaemonHost[Lrm]):
         self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
+            MountCollector(home),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
             PrerequisiteCollector(home),
@@ -135,6 +137,7 @@ class LrmHost(DaemonHost[Lrm]):
     def follow_round(self) -> None:
         if self.daemon.quorate:
             self.workers.follow(self.daemon.duties)
+            self.workers.exempt_mounts = self.daemon.duties.settings.list_exempt_mounts()
             self.killer.record_storage(self.daemon.duties)
             for publisher in self.publishers:
                 publisher.observe(self.daemon.duties)

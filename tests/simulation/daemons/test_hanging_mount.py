@@ -81,6 +81,19 @@ def test_search_before_an_ordered_start_does_not_wait_for_the_mount() -> None:
     await_restart(cluster)
 
 
+@pytest.mark.thorough
+def test_dependent_that_is_stopped_during_a_stall_returns_by_itself() -> None:
+    cluster = make_cluster()
+    cluster.operator.configure("ct:2", Resource("n2"))
+    cluster.sim.write(RULES, dump({"needs": StartOrder([SID], ["ct:2"], restart=True)}))
+    cluster.sim.run(10)
+    cluster.sim.services.crash("n2", "ct:2", "ct:2")
+    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(SID))
+    cluster.assert_never(80, lambda: has_left(cluster))
+    cluster.sim.nodes["n1"].has_hanging_mount = False
+    cluster.wait_until(90, lambda: cluster.operator.is_running(SID))
+
+
 @pytest.mark.parametrize("command", ["", f"stop {SID} 5", f"relocate {SID} n2", f"migrate {SID} n2"])
 @pytest.mark.parametrize("is_lrm_killed", [False, True])
 def test_service_that_is_down_stays_until_the_flush(command: str, is_lrm_killed: bool) -> None:

@@ -111,6 +111,7 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
         "max_workers": 4,
         "max_light_workers": 32,
         "light_types": "proc",
+        "exempt_mounts": "",
         "memory_ratio": 1,
         "shutdown_policy": "conditional",
         "if_isolated": "reset",
@@ -140,8 +141,14 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
         ["max_workers", "4"],
         ["max_light_workers", "32"],
         ["light_types", "proc"],
+        ["exempt_mounts"],
         ["timing.round_s", "0.5"],
     ]
+
+
+@pytest.mark.parametrize("points", ["backup", "/mnt/a,b", "/"])
+def test_exempt_mounts_must_be_mount_points(cluster: FakeCluster, points: str) -> None:
+    assert "absolute paths" in cluster.run("settings", "set", f"exempt_mounts={points}").stderr
 
 
 def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:

@@ -161,6 +161,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.NODE_SHUTTING_DOWN: Example(lrm={"mode": "shutdown"}),
     WarningCode.NODE_HANGING: Example(documents={"hangs/node1": {WEB: False}}),
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
+    WarningCode.MOUNT_HANGING: Example(documents={"mounts/node1": ["/mnt/backup"]}),
     WarningCode.DISK_FULL: Example(documents={"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
     WarningCode.DAEMON_STALLED: Example(documents={"heartbeat/node1": {"at_s": NOW_S}}),
     WarningCode.REPORT_OUTDATED: Example(documents={agent_lock_key("node1"): Lock().to_document()}),

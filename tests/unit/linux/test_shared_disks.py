@@ -118,7 +118,7 @@ def test_disk_is_remembered_although_the_history_cannot_be_saved(sysfs: Path) ->
 @pytest.mark.parametrize("target", ["0:57", "cifs-1", "9p-2"])
 def test_file_system_that_was_never_seen_mounted_counts(sysfs: Path, target: str) -> None:
     (sysfs / "class/bdi" / target).mkdir()
-    assert describe() == [f"the unmounted file system {target}"]
+    assert describe() == [f"an unmounted file system ({target.partition('-')[0]})"]
 
 
 def mount(monkeypatch: pytest.MonkeyPatch, *mounts: procfs.Mount) -> None:
@@ -136,6 +136,15 @@ def test_writable_file_system_counts_unless_it_is_known_to_be_local(filesystem: 
     share = replace(SHARE, filesystem=filesystem)
     mounts = (share, replace(share, is_read_only=True), replace(share, point="/proc/meminfo"))
     assert list(filter(shared_storage.is_shared, mounts)) == [share]
+
+
+def test_read_only_share_hides_no_unmounted_one_of_its_type(sysfs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_only = replace(SHARE, filesystem="cifs", is_read_only=True)
+    mount(monkeypatch, read_only, replace(read_only, point="/bound"))
+    (sysfs / "class/bdi/cifs-1").mkdir()
+    assert describe() == []
+    (sysfs / "class/bdi/cifs-2").mkdir()
+    assert describe() == ["an unmounted file system (cifs)"]
 
 
 def test_mounts_of_all_namespaces_count_once(sysfs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
