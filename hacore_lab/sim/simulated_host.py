@@ -265,7 +265,7 @@ _NO_ANSWER = (Unknown("its manager does not answer"),)
 _WRAPPER, _INSTANCE, _SOCKET = "server.service", "server@1.service", "server@1.socket"
 _LINKS = {
     _WRAPPER: UnitLinks(consists_of=(_INSTANCE,), pulls_in=(_INSTANCE,)),
-    _INSTANCE: UnitLinks(part_of=(_WRAPPER,), triggered_by=(_SOCKET,)),
+    _INSTANCE: UnitLinks(part_of=(_WRAPPER,), started_by=(_WRAPPER, _SOCKET)),
     _SOCKET: UnitLinks(),
 }
 _START_LINKS = {_WRAPPER: StartLinks(), _INSTANCE: StartLinks(started_by=(_WRAPPER, _SOCKET)), _SOCKET: StartLinks()}

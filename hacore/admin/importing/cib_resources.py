@@ -218,7 +218,7 @@ class CibResources:
                     reactions[name].add(reaction or defaults.get("on-fail"))
         actions = {
             "ocf": {"start": "start", "stop": "stop", "monitor": "monitor"},
-            "unit": {"stop": "stop"},
+            "unit": {"start": "start", "stop": "stop"},
             "drbd": {"promote": "start", "demote": "stop"},
         }
         for name, action in actions[primitive.kind].items():

@@ -6,6 +6,7 @@ without the id of the service.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum, auto
@@ -94,7 +95,8 @@ class UnitLinks(NamedTuple):
     part_of: tuple[str, ...] = ()
     required_by: tuple[str, ...] = ()
     """The units that require it or are bound to it."""
-    triggered_by: tuple[str, ...] = ()
+    started_by: tuple[str, ...] = ()
+    """The units that want, require, uphold or trigger it, or are bound to it."""
     pulls_in: tuple[str, ...] = ()
     """The units that it wants, requires, upholds or is bound to."""
     jobs: tuple[str, ...] = ()
@@ -105,7 +107,7 @@ class TopProcess(NamedTuple):
     """A process of a unit whose parent is outside the unit."""
 
     pid: int
-    leads_session: bool
+    session: int
 
 
 class FailedCommand(NamedTuple):
@@ -132,6 +134,8 @@ class UnitMemory:
     """Whether its daemon has kept its stop command waiting."""
     stop_failure: str = ""
     """Kept here because systemd may drop the status of commands when it reloads."""
+    starting_since_s: float = 0.0
+    """When its pending start was first seen; 0 if it has none. systemd does not show the age of a queued start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +163,11 @@ class Unit:
     """As systemd reports it. That process may have left the control group."""
     is_main_alive: bool = False
     top_processes: tuple[TopProcess, ...] = ()
-    """The candidates for a main process, if systemd reports none."""
+    """The candidates for a main process, the oldest first, if systemd reports none."""
+    command_pids: frozenset[int] = frozenset()
+    """The processes of its start and reload commands. systemd has made each the leader of a session."""
+    read_s: float = 0.0
+    """When it was read."""
     state_age_s: float = 0.0
     """For how long it has been in its ``sub_state``."""
     has_stop_command: bool = False
@@ -172,6 +180,7 @@ class Units:
     """A unit, followed by its parts. :mod:`hacore.core.evidence.units` turns them into the observations above."""
 
     units: Sequence[Unit]
+    start_timeout_s: float = math.inf
 
 
 Evidence: TypeAlias = (

@@ -1,24 +1,28 @@
 """What the states of systemd's units show about a ``unit`` service, and what else would start it.
 
-The service is the named unit with its *parts*:
+The service is the named unit with its *parts*. These are *tied* to it:
 
 - the units that are ``PartOf=`` it, such as the instances behind an empty wrapper;
 - its helpers: service units that it pulls in, and that require it or are bound to it. With a dependency in only one
   direction, a unit is a client, or may serve others;
 - the sockets and paths that activate it;
 - if it is a timer, its *job*: the unit that it activates;
-- and the parts of these parts.
+- and the units that are tied to these.
 
-It has ended when all of them are down. It works while the named unit and the service units among the parts that it
-pulls in are active, and have their main processes. ``ActiveState`` alone does not show that: a unit with
-``RemainAfterExit=yes`` stays active without a process, and one without ``MainPID`` while any child lives. So each node
-keeps a :class:`UnitMemory` of the main processes that it has seen.
+The other parts are the units that its start activates, and that can start it again. Debian's ``pg_dump@.timer`` starts
+with PostgreSQL but does not stop with it, and its job wants the server. So it started a second server after a move.
+
+It has ended when all of them are down. It works while the named unit and the tied service units that it pulls in are
+active, and have their main processes. ``ActiveState`` alone does not show that: a unit with ``RemainAfterExit=yes``
+stays active without a process, and one without ``MainPID`` while any child lives. So each node keeps a
+:class:`UnitMemory` of the main processes that it has seen.
 
 A timer works while it is active, whether its job is idle, runs or has failed: a restart or a move might repeat the job.
 """
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -29,7 +33,6 @@ from hacore.core.evidence.observations import (
     MainProcess,
     PendingStart,
     Report,
-    TopProcess,
     Unit,
     UnitLinks,
     UnitMemory,
@@ -38,40 +41,78 @@ from hacore.core.evidence.observations import (
 )
 
 STOPPED_STATES = frozenset({"inactive", "failed"})
-CHANGING_STATES = frozenset({"activating", "deactivating", "reloading"})
+MACHINE_TARGET = re.compile(
+    r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
+)
 SLOW_STOP_S = 3.0
 """A stop command that has waited this long for its daemon may give up with an error, as those of init scripts do."""
 
 # ----------------------------------------------------------------------------------------------------------- parts
 
 
+def list_linked(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return the units whose links decide what the parts are. The result is complete if ``links`` has them all."""
+    return _add_starters(_list_tied(name, links), links)
+
+
 def list_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
-    """Return the unit and its parts, as far as ``links`` reaches. The result is complete if ``links`` has them all."""
-    return follow(name, lambda part: _list_direct_parts(links[part]) if part in links else ())
+    """Return the units that a stop must end: the unit, its own parts, and two kinds of other units.
+
+    - A tied unit may also be part of another service unit, and run for that one. systemd stops it with either.
+    - A timer, socket or path that an operator has started would start the service again, too. It ends with the units
+      through which it would do so.
+    """
+    own = list_own_parts(name, links)
+    starters = _add_starters(own, links)
+    triggered = _add_started(filter(is_trigger, starters), starters, links)
+    return [*dict.fromkeys((*_list_tied(name, links), *own, *filter(_is_stoppable, triggered)))]
 
 
 def list_own_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
-    """Like :func:`list_parts`, without those that are also part of another service unit.
-
-    systemd stops such a unit with either of the two, so a stop waits for it. But it may run for the other one.
-    """
-    parts = set(list_parts(name, links))
+    """Return the unit, and the parts that run only for it."""
+    tied = _list_tied(name, links)
 
     def is_own(part: str) -> bool:
-        return part in links[name].jobs or all(owner in parts for owner in links[part].part_of if is_service(owner))
+        return part in links[name].jobs or all(owner in tied for owner in links[part].part_of if is_service(owner))
 
-    return follow(name, lambda part: filter(is_own, _list_direct_parts(links[part])))
+    own = follow([name], lambda part: filter(is_own, _list_direct_parts(links[part])))
+    return _add_started(own, [*filter(_is_stoppable, _add_starters(own, links))], links)
+
+
+def _list_tied(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    return follow([name], lambda part: _list_direct_parts(links.get(part, UnitLinks())))
 
 
 def _list_direct_parts(links: UnitLinks) -> list[str]:
     helpers = [name for name in links.required_by if name in links.pulls_in and is_service(name)]
-    triggers = filter(is_trigger, links.triggered_by)
-    return [*links.consists_of, *helpers, *triggers, *links.jobs]
+    return [*links.consists_of, *helpers, *filter(is_listener, links.started_by), *links.jobs]
 
 
-def follow(first: str, list_next: Callable[[str], Iterable[str]]) -> list[str]:
-    """Return ``first`` and all names that can be reached from it, the nearest first."""
-    found = [first]
+def _add_starters(names: Iterable[str], links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return these units, and those that can start them, also through others.
+
+    The search ends at the units of the machine, on which any job may depend.
+    """
+
+    def can_follow(name: str) -> bool:
+        return not name.endswith((".device", ".mount")) and not MACHINE_TARGET.match(name)
+
+    return follow(names, lambda name: filter(can_follow, links.get(name, UnitLinks()).started_by))
+
+
+def _add_started(names: Iterable[str], candidates: Sequence[str], links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return these units, and the candidates that they start, also through other candidates."""
+    return follow(names, lambda name: (it for it in candidates if name in links[it].started_by))
+
+
+def _is_stoppable(name: str) -> bool:
+    """Whether a starter may become a part. The stop of a target would stop all units that are ``PartOf=`` it."""
+    return is_service(name) or is_trigger(name)
+
+
+def follow(first: Iterable[str], list_next: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return the names in ``first`` and all that can be reached from them, the nearest first."""
+    found = [*first]
     for name in found:
         found += sorted({*list_next(name)}.difference(found))
     return found
@@ -85,24 +126,34 @@ def is_timer(name: str) -> bool:
     return name.endswith(".timer")
 
 
-def is_trigger(name: str) -> bool:
+def is_listener(name: str) -> bool:
     return name.endswith((".socket", ".path"))
+
+
+def is_trigger(name: str) -> bool:
+    return is_timer(name) or is_listener(name)
+
+
+def _list_bound(units: Sequence[Unit]) -> set[str]:
+    """Return the service units that systemd stops with one of these units."""
+    return {name for unit in units for name in (*unit.links.consists_of, *unit.links.required_by) if is_service(name)}
 
 
 # -------------------------------------------------------------------------------------------------- main processes
 
 
 def update_memory(unit: Unit) -> UnitMemory:
-    """Return the unit's memory, with the main processes that it has now."""
+    """Return the unit's memory, with its pending start or the main processes that it has now."""
     memory = get_memory(unit)
+    if is_starting(unit):
+        return replace(memory, starting_since_s=memory.starting_since_s or unit.read_s)
     if unit.state != "active" or unit.has_job:
-        return memory
-    main_pids = memory.main_pids
+        return replace(memory, starting_since_s=0)
+    main_pids = memory.main_pids or _guess_main_pids(unit)
     if unit.main_pid:
         main_pids = (unit.main_pid,)
-    elif not main_pids or unit.reload_pid not in {0, memory.reload_pid}:  # a reload may replace the daemon
-        candidates = [it for it in unit.top_processes if it.leads_session or not _has_main_process(unit)]
-        main_pids = _guess_main_pids([it for it in candidates if it.pid not in main_pids]) or main_pids
+    elif unit.reload_pid not in {0, memory.reload_pid}:
+        main_pids = _replace_reloaded(unit, main_pids)
     had_processes = memory.had_processes or bool(unit.pids)
     return UnitMemory(unit.invocation, main_pids, unit.reload_pid, had_processes)
 
@@ -114,9 +165,25 @@ def get_memory(unit: Unit) -> UnitMemory:
     return UnitMemory(unit.invocation, had_processes=unit.memory.had_processes and unit.type == "forking")
 
 
-def _guess_main_pids(candidates: Sequence[TopProcess]) -> tuple[int, ...]:
-    """Return the only candidate, or those that lead a session as daemons do. The others may be background jobs."""
-    return tuple(it.pid for it in candidates if it.leads_session or len(candidates) == 1)
+def _guess_main_pids(unit: Unit) -> tuple[int, ...]:
+    """Return the daemons of a unit without ``MainPID``; if it has none, its only process without a parent in it.
+
+    A daemon has left the session of the command that started it, and is the oldest process of its new session. It
+    need not lead that session, because many daemons fork once more. The other processes may be background jobs or
+    workers, which are meant to end.
+    """
+    oldest = {it.session: it.pid for it in reversed(unit.top_processes) if it.session not in unit.command_pids}
+    daemons = sorted(pid for session, pid in oldest.items() if session == pid or session not in unit.pids)
+    return tuple(daemons or (it.pid for it in unit.top_processes if len(unit.top_processes) == 1))
+
+
+def _replace_reloaded(unit: Unit, old: tuple[int, ...]) -> tuple[int, ...]:
+    """Return the main processes after a reload, which may have replaced some of them."""
+    new = tuple(pid for pid in _guess_main_pids(unit) if pid > unit.reload_pid and pid not in old)
+    kept = tuple(pid for pid in old if pid in unit.pids)
+    if kept == old:  # any of them may be finishing its work for a successor
+        return new or old
+    return kept + new if len(kept + new) >= len(old) else old
 
 
 def _is_alive(unit: Unit, pid: int) -> bool:
@@ -143,9 +210,15 @@ def is_down(unit: Unit) -> bool:
     return unit.state in STOPPED_STATES and not unit.has_job and not unit.pids
 
 
-def is_changing(unit: Unit) -> bool:
-    """Whether systemd is changing the unit's state, or has a job queued to do so."""
-    return unit.has_job or unit.state in CHANGING_STATES
+def is_starting(unit: Unit) -> bool:
+    """Whether the unit's start is in progress or queued. A unit that reloads has completed its start."""
+    return unit.state == "activating" or (unit.has_job and unit.state in STOPPED_STATES)
+
+
+def list_unbound(units: Sequence[Unit]) -> list[str]:
+    """Return the parts that are not down, and that systemd would not stop with the named unit."""
+    bound = _list_bound(units)
+    return [unit.name for unit in units[1:] if is_service(unit.name) and unit.name not in bound and not is_down(unit)]
 
 
 def lacks_stop_request(unit: Unit) -> bool:
@@ -155,7 +228,7 @@ def lacks_stop_request(unit: Unit) -> bool:
 
 def list_halted(units: Sequence[Unit]) -> list[Unit]:
     """Return the needed units that are being stopped on request, or are inactive; none if any of them has failed."""
-    needed = _list_needed(units) if units else []
+    needed = list_needed(units) if units else []
     if any(unit.state == "failed" for unit in needed):
         return []
     return [unit for unit in needed if (unit.state, unit.has_job) in {("deactivating", True), ("inactive", False)}]
@@ -182,7 +255,7 @@ def record_stop_progress(unit: Unit) -> UnitMemory:
 
 def record_stop_failure(unit: Unit) -> UnitMemory:
     """Return the memory of a unit whose stop has ended."""
-    return replace(get_memory(unit), stop_failure=explain_failed_stop(unit))
+    return replace(get_memory(unit), stop_failure=explain_failed_stop(unit), starting_since_s=0)
 
 
 def is_abandoned(unit: Unit) -> bool:
@@ -223,25 +296,33 @@ def explain_failed_stop(unit: Unit) -> str:
 def interpret(observation: Units) -> list[Evidence]:
     """Return what the units show, in the terms that all types of services have."""
     units = observation.units
-    needed = _list_needed(units)
+    needed = list_needed(units)
+    starting = [*filter(is_starting, needed)]
     found: list[Evidence] = [Leftover(text) for text in map(explain_failed_stop, units) if text]
     failures = [text for text in map(_explain_failure, needed) if text]
+    failures += _explain_overdue(starting, observation.start_timeout_s)
     found += [MainProcess(is_alive=False, text=text) for text in failures]
     if not (remaining := [unit for unit in units if not is_down(unit)]):
         return [*found, Report("stopped")]
     is_crash = failures and units[0].state in {"active", "activating"}  # what remains matters only after a stop
     found.append(Report("running", "" if is_crash else "; ".join(map(_describe, remaining))))
-    if any(map(is_changing, needed)):
-        return [*found, PendingStart()]
+    if starting:
+        return found if failures else [*found, PendingStart()]
     if not any(unit.pids or unit.main_pid or is_timer(unit.name) for unit in needed):
         return [*found, Unmonitored()]
     main_pids = [pid for unit in needed for pid in update_memory(unit).main_pids if _is_alive(unit, pid)]
     return [*found, *(MainProcess(is_alive=True, pid=pid) for pid in main_pids)]
 
 
+def _explain_overdue(starting: Iterable[Unit], timeout_s: float) -> list[str]:
+    """Return the starts that have taken too long. systemd limits neither a queued start nor that of PostgreSQL."""
+    overdue = (unit for unit in starting if unit.read_s - update_memory(unit).starting_since_s >= timeout_s)
+    return [f"{unit.name} is still starting after start_timeout_s, {timeout_s:g} s" for unit in overdue]
+
+
 def explain_failed_start(units: Sequence[Unit]) -> str:
     """Return why the units do not work right after their start; "" if they do, or are still starting."""
-    for unit in _list_needed(units):
+    for unit in list_needed(units):
         if not (failure := _explain_failure(unit)):
             continue
         if unit.state == "failed":
@@ -252,13 +333,14 @@ def explain_failed_start(units: Sequence[Unit]) -> str:
     return ""
 
 
-def _list_needed(units: Sequence[Unit]) -> list[Unit]:
-    """Return the named unit, and the service units that its start should have left running."""
+def list_needed(units: Sequence[Unit]) -> list[Unit]:
+    """Return the named unit, and the tied service units that its start should have left running."""
     if is_timer(units[0].name):
         return [units[0]]
     by_name = {unit.name: unit for unit in units}
-    names = follow(units[0].name, lambda name: by_name.keys() & by_name[name].links.pulls_in)
-    parts = [by_name[name] for name in names[1:] if is_service(name)]
+    bound = by_name.keys() & _list_bound(units)
+    names = follow([units[0].name], lambda name: bound.intersection(by_name[name].links.pulls_in))
+    parts = [by_name[name] for name in names[1:]]
     return [units[0], *(part for part in parts if not _may_be_inactive(part) and not _is_finished_script(part))]
 
 
@@ -341,7 +423,7 @@ def list_relevant(parts: Sequence[str], links: Mapping[str, StartLinks]) -> list
             return ()
         return links[name].started_by
 
-    return [*dict.fromkeys(name for part in parts for name in follow(part, list_next))]
+    return follow(parts, list_next)
 
 
 def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> StarterAdvice:
@@ -350,7 +432,7 @@ def find_starters(parts: Sequence[str], links: Mapping[str, StartLinks]) -> Star
     found = [clause for part in parts for clause in search.explain(part)]
     if not found:
         return StarterAdvice((), ())
-    chain = [*dict.fromkeys(name for part in parts for name in follow(part, search.list_chain_starters))]
+    chain = follow(parts, search.list_chain_starters)
     steps = {
         "stop": [name for name in chain if name in parts or search.is_running_by_itself(name)],
         "disable": [name for name in chain if search.list_enablers(name)],
@@ -392,7 +474,7 @@ class _Search:
     def can_mask(self, name: str) -> bool:
         """Whether hacore can still start the service if the unit is masked."""
         links = self._links[name]
-        is_optional = is_trigger(name) and not {*links.required_by} & {*self._parts}
+        is_optional = is_listener(name) and not {*links.required_by} & {*self._parts}
         return not links.install_source and (name not in self._parts or is_optional)
 
     def explain_edit(self, name: str) -> str:
@@ -413,7 +495,7 @@ class _Search:
         """Return the other units that start it, except through the links of `systemctl enable`."""
         links = self._links[name]
         others = [starter for starter in self._without_parts(links.started_by) if starter not in links.enabled_for]
-        return [starter for starter in others if any(map(self.is_origin, follow(starter, self._list_above)))]
+        return [starter for starter in others if any(map(self.is_origin, follow([starter], self._list_above)))]
 
     def _list_above(self, name: str) -> list[str]:
         return [] if self.is_origin(name) else self._without_parts(self._links[name].started_by)

@@ -1,8 +1,8 @@
 """Services of type ``unit``: systemd units, managed with ``systemctl``.
 
-    {"unit": "nginx.service", "stop_timeout_s": 90}
+    {"unit": "nginx.service", "start_timeout_s": 3600, "stop_timeout_s": 90}
 
-Both are optional: ``unit:nginx`` is ``nginx.service``. ``unit:backup.timer`` is that timer with its job,
+All are optional: ``unit:nginx`` is ``nginx.service``. ``unit:backup.timer`` is that timer with its job,
 ``backup.service``. Any other job must be named in the setting ``job``, because the master reads no unit files, and must
 keep two services from sharing a job.
 
@@ -26,18 +26,21 @@ from msgspec import Meta
 
 from hacore.core.evidence.observations import Observations, Software, Unit, Units
 from hacore.core.evidence.units import (
+    MACHINE_TARGET,
     STOPPED_STATES,
     explain_failed_start,
     explain_failed_stop,
     find_starters,
     has_ended_stop_command,
     is_abandoned,
-    is_changing,
     is_down,
     is_service,
+    is_starting,
     is_timer,
     is_trigger,
     lacks_stop_request,
+    list_needed,
+    list_unbound,
     outlives_processes,
     record_stop_failure,
     record_stop_progress,
@@ -64,7 +67,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.services import footprint, systemctl
 from hacore.services.execution import pause
-from hacore.services.settings import TypeSettings
+from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import unit_hold
 from hacore.services.unit.unit_reader import (
@@ -87,9 +90,6 @@ POLL_INTERVAL_S = 0.1
 _STEM_PATTERN = r"\A[A-Za-z0-9:_.\\@-]{1,247}"
 _UNIT_PATTERN, _JOB_PATTERN = rf"{_STEM_PATTERN}\.(service|timer)\Z", rf"{_STEM_PATTERN}\.service\Z"
 _OTHER_UNIT = re.compile(r".*\.(mount|automount|swap|socket|path|target|slice|scope|device)\Z")
-_MACHINE_TARGET = re.compile(
-    r"(sysinit|basic|multi-user|network(-online|-pre)?|(local|remote)-fs|nss(-user)?-lookup|time-(sync|set))\.target"
-)
 
 
 class UnitSettings(TypeSettings, frozen=True):
@@ -103,6 +103,8 @@ class UnitSettings(TypeSettings, frozen=True):
         str, Meta(pattern=_JOB_PATTERN, description="the service that the timer activates, such as backup.service")
     ] = ""
     """By default, it has the name of the timer."""
+    start_timeout_s: Seconds = 3600.0
+    """The default is long, because the start of a database includes its recovery. ``TimeoutStartSec=`` applies, too."""
 
 
 class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
@@ -111,7 +113,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     usage = (
         "unit:NAME   the systemd unit NAME.service, or as unit:NAME.timer a timer with its job;",
         "              disable it, so that only hacore starts it",
-        "              unit; job, if the timer's Unit= is not NAME.service",
+        "              unit, start_timeout_s; job, if the timer's Unit= is not NAME.service",
     )
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
@@ -142,7 +144,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts."""
         reader = self._open(sid, config)
-        return [Units(reader.remember(reader.read(), update_memory))]
+        units = reader.remember(reader.read(), update_memory)
+        return [Units(units, UnitSettings.get_timeout_s(config, "start_timeout_s"))]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -213,7 +216,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def _start_unit(self, reader: UnitReader, name: str) -> None:
         until_s = now_s() + START_WAIT_S
         systemctl.call(reader.sid, "start", "--no-block", "--", name)
-        while any(map(is_changing, _select_started(reader.read()))) and now_s() < until_s:
+        while any(map(is_starting, list_needed(reader.read()))) and now_s() < until_s:
             pause(POLL_INTERVAL_S)
         root, shown = find_root(), reader.properties.values()
         footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
@@ -222,7 +225,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         """Leave the stop of the running units at a shutdown to hacore."""
         try:
             units = self._open(sid, config).read()
-            unit_hold.hold(sid, [unit.name for unit in _select_holdable(units) if not is_down(unit)])
+            unit_hold.hold(sid, _list_holdable(units))
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
@@ -231,7 +234,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         reader = self._open(sid, config)
         units = reader.remember(reader.read_with_shared(), record_stop_request)
         _request_stop(reader, units)
-        unit_hold.release(sid, [unit.name for unit in _select_holdable(units)])
+        unit_hold.release(sid, [unit.name for unit in units])
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
             reader.remember(units, record_stop_progress)
@@ -328,14 +331,10 @@ def _select_relevant(units: Sequence[Unit]) -> list[Unit]:
     return [units[0], *(unit for unit in units[1:] if not is_down(unit) or unit.name in units[0].links.jobs)]
 
 
-def _select_started(units: Sequence[Unit]) -> Sequence[Unit]:
-    """Return the units for which a start waits. The job of a timer may run for hours."""
-    return units[:1] if is_timer(units[0].name) else units
-
-
-def _select_holdable(units: Sequence[Unit]) -> list[Unit]:
+def _list_holdable(units: Sequence[Unit]) -> list[str]:
     """Return the units that get a hold. That of a running job would keep a restart of hacore waiting."""
-    return [units[0], *(unit for unit in _select_started(units)[1:] if is_service(unit.name))]
+    active = [unit for unit in units if unit.state == "active" and is_service(unit.name)]
+    return [unit.name for unit in (*list_needed(units), *active) if not is_down(unit)]
 
 
 def _has_failures(properties: UnitProperties) -> bool:
@@ -346,24 +345,27 @@ def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
     """Return the other units that these start, and that the machine would not run without them."""
     others = {name for unit in _select_relevant(units) for name in unit.links.pulls_in} - {unit.name for unit in units}
     names = [
-        name for name in sorted(others) if not name.endswith((".slice", ".socket")) and not _MACHINE_TARGET.match(name)
+        name for name in sorted(others) if not name.endswith((".slice", ".socket")) and not MACHINE_TARGET.match(name)
     ]
     return [
         unit["Id"]
         for unit in systemctl.show(sid, names, ("Id", "FragmentPath", "UnitFileState", "WantedBy", "RequiredBy"))
         if unit["FragmentPath"]  # without a file, as for devices and the mounts of others, systemd starts nothing
         and unit["UnitFileState"] not in {"enabled", "masked"}
-        and not any(map(_MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
+        and not any(map(MACHINE_TARGET.match, f"{unit['WantedBy']} {unit['RequiredBy']}".split()))
     ]
 
 
 def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
-    """Queue the stops of the sockets and paths, and that of the named unit, which systemd extends to the other parts.
+    """Queue the stops of the triggers, of the jobs and other starters, and of the named unit, in that order.
 
-    A job outlives the stop of its timer, so its own stop follows. A unit that is down is included, because a start may
+    systemd extends the last stop to the other parts. The named unit is included even if it is down, because a start may
     just be reaching systemd.
     """
-    names = [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]
+    if triggers := [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]:
+        systemctl.call(reader.sid, "stop", "--no-block", "--", *triggers)
+        units = reader.read_with_shared()  # a trigger may have started its job since the last reading
+    names = list_unbound(units)
     for name in (units[0].name, *units[0].links.jobs):
         properties = reader.properties[name]
         if properties["LoadState"] == "loaded" or properties["ActiveState"] not in STOPPED_STATES:

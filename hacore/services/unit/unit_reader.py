@@ -15,10 +15,17 @@ from typing import TypeVar
 import msgspec
 
 from hacore.core.evidence.observations import FailedCommand, TopProcess, Unit, UnitLinks, UnitMemory
-from hacore.core.evidence.units import STOPPED_STATES, StartLinks, is_service, list_own_parts, list_parts, list_relevant
+from hacore.core.evidence.units import (
+    STOPPED_STATES,
+    StartLinks,
+    list_linked,
+    list_own_parts,
+    list_parts,
+    list_relevant,
+)
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
-from hacore.linux.clock import boot_id
+from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.linux.file_access import make_private_directory, read_head, replace_private
 from hacore.services import systemctl
@@ -33,21 +40,24 @@ RECENT_RESTART_S = 60.0
 ENABLED_LINKS = Path("/etc/systemd/system")
 
 _STOP_COMMANDS = ("ExecStop", "ExecStopPost")
+_START_COMMANDS = ("ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload")
 _FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
 _DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
 _PROPERTIES = (
     *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),
-    *("Type", "RemainAfterExit", "ExitType", "Slice", "MainPID", "NRestarts", "ExecStart", "ExecReload"),
+    *("Type", "RemainAfterExit", "ExitType", "Slice", "MainPID", "NRestarts"),
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
     *("StateChangeTimestampMonotonic", "FragmentPath", "SourcePath"),
-    *("ConsistsOf", "PartOf", "RequiredBy", "BoundBy", "TriggeredBy", "Triggers", "RemainAfterElapse"),
+    *("ConsistsOf", "PartOf", "Triggers", "RemainAfterElapse"),
+    *STARTER_PROPERTIES,
+    *_START_COMMANDS,
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
 )
 _START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *STARTER_PROPERTIES)
 
-_last_parts: dict[str, list[str]] = {}
-"""By unit: its parts at the last reading. They are requested together with the unit, which saves calls."""
+_last_linked: dict[str, list[str]] = {}
+"""By unit: the units that its last reading needed. They are requested together with the unit, which saves calls."""
 
 
 class _Record(msgspec.Struct):
@@ -66,6 +76,7 @@ class UnitReader:
         self.properties: dict[str, UnitProperties] = {}
         """By unit, as of the last reading. The named unit is the first."""
         self._memories = _read_memories(self._path)
+        self._links: dict[str, UnitLinks] = {}
 
     @property
     def named(self) -> UnitProperties:
@@ -80,34 +91,33 @@ class UnitReader:
     def read(self) -> list[Unit]:
         """Return the unit and its own parts."""
         units = {unit.name: unit for unit in self.read_with_shared()}
-        links = {name: unit.links for name, unit in units.items()}
-        return [units[name] for name in list_own_parts(self.named["Id"], links)]
+        return [units[name] for name in list_own_parts(self.named["Id"], self._links)]
 
     def read_with_shared(self) -> list[Unit]:
         """Return the unit and all its parts, including those of this reader's earlier readings."""
         earlier = [*self.properties][1:]
         # A timer is read before its job. Otherwise it could start the job and stop in between, and both seem down.
-        names = filter(None, (self.name, self.job, *earlier, *_last_parts.get(self.name, ())))
+        names = filter(None, (self.name, self.job, *earlier, *_last_linked.get(self.name, ())))
         shown = self._show(dict.fromkeys(names))
         unit, *others = shown
         # systemd forgets a running job if the timer's file is changed or removed, so the configured one counts, too.
         jobs = {unit: tuple(sorted({others[0], *split_names(shown[unit], "Triggers")}))} if self.job else {}
 
-        def parse_links(name: str) -> UnitLinks:
-            return _parse_links(shown[name], jobs.get(name, ()))
+        def list_wanted() -> list[str]:
+            self._links = {name: _parse_links(shown[name], jobs.get(name, ())) for name in shown}
+            return list_linked(unit, self._links)
 
-        parts = _complete(shown, self._show, lambda: list_parts(unit, {name: parse_links(name) for name in shown}))
-        _last_parts[self.name] = parts[1:]
-        self.properties = {name: shown[name] for name in (*parts, *earlier)}
+        _last_linked[self.name] = _complete(shown, self._show, list_wanted)[1:]
+        self.properties = {name: shown[name] for name in (*list_parts(unit, self._links), *earlier)}
         root = find_root()
         return [
-            _parse_unit(properties, parse_links(name), root, self._memories.get(name, UnitMemory()))
+            _parse_unit(properties, self._links[name], root, self._memories.get(name, UnitMemory()))
             for name, properties in self.properties.items()
         ]
 
     def remember(self, units: Sequence[Unit], update: Callable[[Unit], UnitMemory]) -> list[Unit]:
-        """Record the new memory of each service unit, and return the units with it."""
-        units = [replace(unit, memory=update(unit)) if is_service(unit.name) else unit for unit in units]
+        """Record the new memory of each unit, and return the units with it."""
+        units = [replace(unit, memory=update(unit)) for unit in units]
         changed = {
             unit.name: unit.memory for unit in units if unit.memory != self._memories.get(unit.name, UnitMemory())
         }
@@ -182,7 +192,7 @@ def _parse_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks
         consists_of=split_names(properties, "ConsistsOf"),
         part_of=split_names(properties, "PartOf"),
         required_by=split_names(properties, "RequiredBy", "BoundBy"),
-        triggered_by=split_names(properties, "TriggeredBy"),
+        started_by=split_names(properties, *STARTER_PROPERTIES),
         pulls_in=split_names(properties, *_DEPENDENCIES),
         jobs=jobs,
     )
@@ -204,11 +214,13 @@ def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None,
         was_skipped=has_unmet_condition or properties["LoadState"] in {"masked", "not-found"},
         has_just_restarted=_has_just_restarted(properties),
         invocation=properties["InvocationID"],
-        reload_pid=max(map(int, re.findall(r" ; pid=(\d+) ; ", properties["ExecReload"])), default=0),
+        reload_pid=max(_find_command_pids(properties, "ExecReload"), default=0),
         pids=frozenset(pids),
         main_pid=main_pid,
         is_main_alive=bool(main_pid and process_search.find_process(main_pid)),
         top_processes=_list_top_processes(pids) if has_main and not main_pid else (),
+        command_pids=_find_command_pids(properties, *_START_COMMANDS),
+        read_s=now_s(),
         state_age_s=_read_age_s(properties, "StateChange"),
         has_stop_command=bool(properties["ExecStop"]),
         failed_stop_commands=tuple(
@@ -220,11 +232,13 @@ def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None,
     )
 
 
+def _find_command_pids(properties: UnitProperties, *keys: str) -> frozenset[int]:
+    return frozenset(int(pid) for key in keys for pid in re.findall(r" ; pid=(\d+) ; ", properties[key]))
+
+
 def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
-    processes = filter(None, map(procfs.read_process, sorted(pids)))
-    return tuple(
-        TopProcess(process.pid, process.session == process.pid) for process in processes if process.parent not in pids
-    )
+    processes = sorted(filter(None, map(procfs.read_process, pids)), key=lambda it: (it.start_ticks, it.pid))
+    return tuple(TopProcess(process.pid, process.session) for process in processes if process.parent not in pids)
 
 
 def _has_just_restarted(properties: UnitProperties) -> bool:

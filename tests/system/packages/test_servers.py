@@ -51,6 +51,8 @@ echo 0 > $group/cgroup.freeze || true
 wait
 """
 """Moves a service whose daemon is frozen for the first seconds of its stop. systemd would undo SIGSTOP."""
+FREQUENT_BACKUPS = "[Timer]\nOnCalendar=\nOnCalendar=*:*:0/5\nRandomizedDelaySec=0\nAccuracySec=1s"
+SLOW_BACKUP = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-dump 1000\nTimeoutStopSec=3"
 
 
 @pytest.fixture
@@ -138,6 +140,32 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
     b.run_ok("hacore set unit:rules --health-cmd true")
     cluster.wait_for("the health check", lambda: b.has("hacore status | grep 'unit:rules .* healthy'"))
+
+
+@pytest.mark.parametrize("is_enabled_first", [False, True], ids=["enabled-after-add", "enabled-before-add"])
+def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_enabled_first: bool) -> None:
+    a, b = cluster.both
+    timer, programs = "pg_dump@15-main.timer", {"unit:postgresql": ("postgres", "slow-dump")}
+    for machine in cluster.both:
+        machine.write("/etc/systemd/system/pg_dump@.timer.d/soon.conf", FREQUENT_BACKUPS)
+        machine.write("/etc/systemd/system/pg_dump@.service.d/slow.conf", SLOW_BACKUP)
+        machine.run_ok("cp /bin/sleep /usr/local/bin/slow-dump; systemctl daemon-reload")
+        if is_enabled_first:
+            machine.run_ok(f"systemctl enable --now {timer}")
+    add_as_advised(cluster, "unit:postgresql")
+    with forbid_double_runs(cluster.both, programs):
+        wait_until_running(cluster, programs, b, exits=0)
+        if not is_enabled_first:
+            b.run_ok(f"systemctl enable --now {timer}")
+        cluster.wait_for("a running backup", lambda: "slow-dump" in b.list_programs())
+        b.run_ok("hacore relocate unit:postgresql a")
+        wait_until_running(cluster, programs, a, exits=0)
+        assert not b.has(f"systemctl is-active {timer}")
+        assert a.has(f"systemctl is-active {timer}") == is_enabled_first
+
+    b.run_ok("pg_ctlcluster 15 main start")
+    cluster.wait_for("the end of the second copy", lambda: not b.list_running(programs))
+    assert not b.has(f"systemctl is-active {timer}")
 
 
 def test_events_of_a_service_without_output_are_in_order(cluster: Cluster) -> None:

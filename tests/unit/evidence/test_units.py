@@ -18,8 +18,10 @@ from hacore.core.evidence.observations import (
 )
 from hacore.core.evidence.units import (
     is_abandoned,
+    list_linked,
     list_own_parts,
     list_parts,
+    list_unbound,
     record_stop_failure,
     record_stop_progress,
     record_stop_request,
@@ -31,14 +33,20 @@ LINKS = {
     "db.service": UnitLinks(
         consists_of=("db@1.service", "shared.service"),
         required_by=("client.service", "helper.service", "network.target"),
-        triggered_by=("db.socket", "db.timer"),
+        started_by=("client.service", "helper.service", "network.target", "db.socket", "db.timer"),
         pulls_in=("dbus.service", "helper.service", "network.target"),
     ),
-    "db@1.service": UnitLinks(part_of=("db.service", "all.target"), triggered_by=("db@1.path",)),
+    "db@1.service": UnitLinks(part_of=("db.service", "all.target"), started_by=("db@1.path",)),
     "shared.service": UnitLinks(part_of=("db.service", "other.service")),
-    **dict.fromkeys(("helper.service", "db.socket", "db@1.path"), UnitLinks()),
+    **dict.fromkeys(("helper.service", "db.socket", "db@1.path", "db.timer", "client.service"), UnitLinks()),
 }
-WRAPPER = Unit("db.service", "active", type="oneshot", links=UnitLinks(pulls_in=("db@1.service",)))
+BACKUP = {
+    "db.service": UnitLinks(started_by=("dump.service",)),
+    "dump.service": UnitLinks(started_by=("dump.timer",)),
+    "dump.timer": UnitLinks(started_by=("db.service",)),
+}
+WRAPPER_LINKS = UnitLinks(consists_of=("db@1.service",), pulls_in=("db@1.service",))
+WRAPPER = Unit("db.service", "active", type="oneshot", links=WRAPPER_LINKS)
 INSTANCE = Unit("db@1.service", "active", pids=frozenset({7, 8}), main_pid=7, is_main_alive=True)
 INACTIVE = Unit("db@1.service", "inactive")
 SCRIPT = Unit("it.service", "active", type="forking", remains_after_exit=True, invocation="1", has_stop_command=True)
@@ -49,10 +57,17 @@ def find(*units: Unit) -> Judgement:
     return judge("unit:it", [Units(units)])
 
 
-def with_processes(unit: Unit, *, leaders: tuple[int, ...] = (), others: tuple[int, ...] = ()) -> Unit:
-    """Return the unit at its next probe, when it has only these processes, all without a parent in the unit."""
-    top = tuple(TopProcess(pid, pid in leaders) for pid in (*leaders, *others))
-    return replace(unit, memory=update_memory(unit), pids=frozenset({*leaders, *others}), top_processes=top)
+def with_processes(
+    unit: Unit, *, leaders: tuple[int, ...] = (), forked: tuple[int, ...] = (), others: tuple[int, ...] = ()
+) -> Unit:
+    """Return the unit at its next probe, when it has only these processes, all without a parent in the unit.
+
+    Each of ``forked`` is in a session whose leader has ended. The ``others`` are in the session of the start command.
+    """
+    sessions = {pid: pid for pid in leaders} | {pid: pid + 100 for pid in forked} | dict.fromkeys(others, 1)
+    top = tuple(map(TopProcess._make, sessions.items()))
+    unit = replace(unit, memory=update_memory(unit), command_pids=frozenset({1}))
+    return replace(unit, pids=frozenset(sessions), top_processes=top)
 
 
 def after_failed_stop(unit: Unit, command: FailedCommand = FAILED_STOP) -> Unit:
@@ -63,7 +78,51 @@ def after_failed_stop(unit: Unit, command: FailedCommand = FAILED_STOP) -> Unit:
 def test_parts_exclude_clients_timers_and_units_that_are_only_wanted() -> None:
     own = ["db.service", "db.socket", "db@1.service", "helper.service", "db@1.path"]
     assert list_own_parts("db.service", LINKS) == own
-    assert {*list_parts("db.service", LINKS)} == {*own, "shared.service"}
+    assert {*list_parts("db.service", LINKS)} == {*own, "shared.service", "db.timer"}
+
+
+def test_timer_that_the_start_activates_is_a_part_with_its_job() -> None:
+    parts = ["db.service", "dump.timer", "dump.service"]
+    assert list_own_parts("db.service", BACKUP) == list_parts("db.service", BACKUP) == parts
+    assert list_own_parts("db.service", BACKUP | {"db.service": UnitLinks()}) == ["db.service"]
+
+
+@pytest.mark.parametrize(
+    ("between", "stopped"),
+    [
+        ("app.service", {"app.service", "dump.service", "dump.timer"}),
+        ("app.target", {"dump.service", "dump.timer"}),
+        ("network-online.target", set()),
+        ("var.mount", set()),
+        ("dev-sda.device", set()),
+    ],
+)
+def test_stop_ends_other_triggers_unless_they_only_need_the_machine(between: str, stopped: set[str]) -> None:
+    links = BACKUP | {"db.service": UnitLinks(started_by=(between,)), between: BACKUP["db.service"]}
+    links["dump.timer"] = UnitLinks()
+    assert list_own_parts("db.service", links) == ["db.service"]
+    assert {*list_parts("db.service", links)} == {"db.service", *stopped}
+
+
+def test_instances_of_one_target_are_no_parts_of_each_other() -> None:
+    """Each of Ceph's daemons wants the target for which it is enabled."""
+    names = ("mon@a.service", "mon@b.service")
+    links = dict.fromkeys(names, UnitLinks(started_by=("mon.target",))) | {"mon.target": UnitLinks(started_by=names)}
+    assert list_parts("mon@a.service", links) == ["mon@a.service"]
+
+
+def test_starters_of_a_shared_part_are_left_alone() -> None:
+    shared = LINKS["shared.service"]._replace(started_by=("dump.service",))
+    assert "dump.timer" not in list_parts("db.service", BACKUP | LINKS | {"shared.service": shared})
+
+
+def test_unit_that_only_wants_the_service_is_not_needed_and_gets_its_own_stop() -> None:
+    wrapper = replace(WRAPPER, links=WRAPPER_LINKS._replace(pulls_in=("db@1.service", "archiver.service")))
+    archiver = Unit("archiver.service", "activating", "auto-restart")
+    units = (wrapper, INSTANCE, archiver, Unit("dump.timer", "active"), Unit("dump.service", "failed"))
+    assert find(*units).state == "running"
+    assert PendingStart() not in find(*units).observations
+    assert list_unbound(units) == ["archiver.service"]
 
 
 @pytest.mark.parametrize(
@@ -111,6 +170,21 @@ def test_main_processes_and_pending_starts_are_passed_on() -> None:
     assert PendingStart() in find(WRAPPER, replace(INACTIVE, state="activating")).observations
 
 
+@pytest.mark.parametrize("state", ["reloading", "active"])
+def test_reload_or_queued_stop_is_no_pending_start(state: str) -> None:
+    found = find(replace(INSTANCE, state=state, has_job=True))
+    assert (found.state, PendingStart() in found.observations) == ("running", False)
+
+
+@pytest.mark.parametrize("unit", [replace(INACTIVE, state="activating"), replace(INACTIVE, has_job=True)])
+@pytest.mark.parametrize(("read_s", "state"), [(159, "running"), (160, "broken")])
+def test_start_is_pending_until_its_timeout(unit: Unit, read_s: float, state: str) -> None:
+    unit = replace(unit, memory=update_memory(replace(unit, read_s=100)), read_s=read_s)
+    found = judge("unit:it", [Units([unit], start_timeout_s=60)])
+    assert (found.state, PendingStart() in found.observations) == (state, state == "running")
+    assert not record_stop_failure(unit).starting_since_s
+
+
 def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
     assert (find(SCRIPT).state, Unmonitored() in find(SCRIPT).observations) == ("running", True)
     assert Unmonitored() not in find(WRAPPER, INSTANCE).observations
@@ -129,6 +203,26 @@ def test_each_daemon_is_needed_but_no_background_job() -> None:
     unit = with_processes(SCRIPT, leaders=(7, 8), others=(9,))
     assert find(with_processes(unit, leaders=(7, 8))).state == "running"
     assert find(with_processes(unit, leaders=(7,), others=(9,))).state == "broken"
+
+
+@pytest.mark.parametrize("survivor", [7, 8])
+def test_daemons_that_fork_twice_are_needed(survivor: int) -> None:
+    unit = with_processes(SCRIPT, forked=(7, 8), others=(9,))
+    assert find(with_processes(unit, forked=(7, 8))).state == "running"
+    assert find(with_processes(unit, forked=(survivor,), others=(9,))).state == "broken"
+
+
+def test_orphans_in_the_session_of_a_daemon_or_its_worker_are_not_needed() -> None:
+    top = (TopProcess(7, session=6), TopProcess(8, session=6), TopProcess(10, session=9))
+    assert update_memory(replace(SCRIPT, pids=frozenset({7, 8, 9, 10}), top_processes=top)).main_pids == (7,)
+
+
+@pytest.mark.parametrize(
+    ("after", "needed"), [((7, 20), (7, 20)), ((7, 8, 12), (7, 8)), ((20, 21), (20, 21)), ((20,), (7, 8))]
+)
+def test_reload_keeps_the_number_of_daemons(after: tuple[int, ...], needed: tuple[int, ...]) -> None:
+    reloaded = replace(with_processes(with_processes(SCRIPT, forked=(7, 8)), forked=after), reload_pid=19)
+    assert update_memory(reloaded).main_pids == needed
 
 
 def test_reload_may_replace_the_daemon() -> None:
@@ -191,7 +285,7 @@ def test_background_job_does_not_replace_a_daemon_that_has_outlived_its_reload()
 
 @pytest.mark.parametrize(("sub_state", "state"), [("exited", "running"), ("running", "broken")])
 def test_helper_whose_script_has_succeeded_has_not_lost_its_main_process(sub_state: str, state: str) -> None:
-    named = replace(INSTANCE, links=UnitLinks(pulls_in=("helper.service",)))
+    named = replace(INSTANCE, links=UnitLinks(required_by=("helper.service",), pulls_in=("helper.service",)))
     helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, memory=UnitMemory(main_pids=(9,)))
     assert find(named, helper).state == state
 
@@ -201,7 +295,7 @@ def test_stopped_unit_does_not_hide_other_observations() -> None:
 
 
 def test_parts_are_listed_before_their_links_are_known() -> None:
-    assert list_parts("a", {"a": UnitLinks(consists_of=("b",))}) == ["a", "b"]
+    assert list_linked("a", {"a": UnitLinks(consists_of=("b",), started_by=("c",))}) == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize(

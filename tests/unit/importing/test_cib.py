@@ -136,7 +136,7 @@ def test_templates_references_tags_and_defaults() -> None:
     assert (service["crash_limit"], service["fence_if_stuck"]) == (5, True)
     assert service["config"]["members"] == ["drbd:r0", "ocf:app", "unit:web"]
     assert service["config"]["app"]["parameters"] == {"a": "low", "c": "shared"}
-    assert service["config"]["web"] == {"unit": "nginx.service", "stop_timeout_s": 45}
+    assert service["config"]["web"] == {"unit": "nginx.service", "start_timeout_s": 45, "stop_timeout_s": 45}
     assert result.rules["db-bans"]["nodes"] == result.rules["G-bans"]["nodes"] == ["n3"]
     assert [rule["after"] for rule in result.rules.values() if rule.get("restart")] == [["ocf:db"]]
 
