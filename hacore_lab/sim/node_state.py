@@ -14,7 +14,6 @@ from hacore.core.evidence.observations import Leftover
 from hacore.core.evidence.side_effects import Baseline, Footprint
 from hacore.core.operations.driver import Part, Starters
 from hacore.core.operations.footprints import SideEffectHost
-from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import (
     STATE_DISK,
     Message,
@@ -25,6 +24,8 @@ from hacore.core.protocol.requests import (
     Sleep,
     Unavailable,
 )
+from hacore.core.supervision.jobs import JobOperations
+from hacore.core.supervision.parts import PartTask, Supervision
 
 
 class SideEffects(SideEffectHost):
@@ -94,8 +95,10 @@ class SimProcess(Struct, eq=False):
     signals: set[str] = set()
     outcomes: list[Outcome] = []
     """Outcomes of an LRM's workers that it has not yet collected."""
-    health: HealthTracker = field(default_factory=lambda: HealthTracker(lambda _: None))
-    """The health checks of an LRM."""
+    supervision: Supervision = field(default_factory=lambda: Supervision(PartTask.run, HealthTracker(print)))
+    """The parts and health checks of an LRM."""
+    resume: Callable[[], None] | None = None
+    """Continues a worker that waits for the tasks of its parts."""
     power_outcomes: list[PowerOutcome] = []
     """Outcomes of a CRM's power-offs that it has not yet collected."""
     check_results: dict[str, tuple[str, str]] = {}
@@ -106,8 +109,6 @@ class SimProcess(Struct, eq=False):
     """By node: the LRM whose request a CRM has collected last."""
     collected_s: float = 0.0
     """When the CRM collected these requests, without skipped time."""
-    silent: set[str] = set()
-    """Of an LRM: see :class:`JobOperations`."""
     operations: JobOperations | None = None
     """Of a worker, from its first request about its service."""
     connection: MuxConnection | None = None

@@ -7,24 +7,20 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
-from math import inf
 from typing import Any
 
 from hacore.core.daemons.worker import undetermined_outcome
-from hacore.core.documents.checks import STOPPING, parse_check
+from hacore.core.documents.checks import parse_check
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons, list_declarations
 from hacore.core.operations.driver import ServiceError
-from hacore.core.operations.jobs import PROBE_TRIES, JobOperations
 from hacore.core.operations.searches import CopySearch, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import (
     HANG_NOTICE,
     NO_ANSWER,
-    STATE_DISK,
-    WHOLE,
     AbortOperation,
     Accepted,
     AskPeers,
@@ -46,7 +42,6 @@ from hacore.core.protocol.requests import (
     FindResetReasons,
     FindServices,
     Flush,
-    Health,
     Job,
     KeepAlive,
     KillServices,
@@ -84,8 +79,9 @@ from hacore.core.protocol.requests import (
     Unavailable,
     WallClock,
 )
+from hacore.core.supervision.jobs import JobOperations
+from hacore.core.supervision.parts import Waiting
 from hacore.node.trace.format import ROUTINE_ROWS
-from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
 from hacore_lab.sim.node_state import (
     ANSWER_LATER,
@@ -97,7 +93,6 @@ from hacore_lab.sim.node_state import (
     Node,
     SimProcess,
 )
-from hacore_lab.sim.part_faults import Operation
 from hacore_lab.sim.simulated_host import (
     CopyDriver,
     Replicas,
@@ -106,23 +101,19 @@ from hacore_lab.sim.simulated_host import (
     name_instance,
     survives_migration,
 )
+from hacore_lab.sim.simulated_parts import SimulatedSupervision, draw_duration_s
 from hacore_lab.sim.simulator_control import SimulatorControl
 
 LOSS_PROBABILITY = 0.5
 """The probability that a pending transaction is lost when its node is disconnected."""
-HANG_DELAY_S = 12.0
-"""The additional time it takes to start, stop or move a service that hangs."""
 STALL_S = 30.0
 """The time after which a driver aborts a live move that makes no progress."""
-PROBE_GIVE_UP_S = 62.0
-"""The time after which a worker gives up on a monitor that hangs: three tries of 20 s, with pauses of 1 s."""
 MAX_KILL_S = 0.2
 """The longest time that it takes to kill all services of a node."""
 RETRANSMIT_S = 30.0
 """The interval in which a kernel sends its pending writes again."""
 SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
-_OPERATIONS: Mapping[type, Operation] = {Probe: "monitor", Start: "start", RestartMembers: "start", Stop: "stop"}
 
 
 class RequestHandler:
@@ -192,31 +183,14 @@ class RequestHandler:
         """Answer further types of requests."""
         self._handlers.update(handlers)
 
-    def handle(self, process: SimProcess, request: Request[Any], waited_s: float = 0.0) -> object:
+    def handle(self, process: SimProcess, request: Request[Any]) -> object:
         """Return the answer, or ANSWER_LATER."""
-        if isinstance(request, Stop | RestartMembers) and process.machine.job.state == "watch" and not waited_s:
-            states = {WHOLE: Health(STOPPING)} if isinstance(request, Stop) else {}
-            self.sim.notify_exit(process.node, request.sid, states)
-        if process.kind == "worker" and waited_s < self._find_delay_s(process.node, request):
-            retry = partial(self.answer, process, request, waited_s + self.sim.timing.round_s)
-            self.sim.schedule(self.sim.timing.round_s, partial(self.sim.proceed, process, retry))
-            return ANSWER_LATER
         return self._handlers[type(request)](process, request)
 
-    def answer(self, process: SimProcess, request: Request[Any], waited_s: float = 0.0) -> None:
+    def answer(self, process: SimProcess, request: Request[Any]) -> None:
         """Handle a request that had to wait, and let the process continue once there is an answer."""
-        if (answer := self.handle(process, request, waited_s)) is not ANSWER_LATER:
+        if (answer := self.handle(process, request)) is not ANSWER_LATER:
             self.sim.answer(process, answer)
-
-    def _find_delay_s(self, node: Node, request: Any) -> float:
-        """Return for how long a worker gets no answer. Probes need no disk, but starts and stops are recorded there."""
-        if (operation := _OPERATIONS.get(type(request))) is None:
-            return 0.0
-        if (request.sid if operation == "monitor" else STATE_DISK) in node.hanging:
-            return inf
-        faults, parts = self.sim.services.faults, list_parts(request.sid)
-        delay_s = max(faults.find_delay_s(node.name, request.sid, part, operation) for part in parts)
-        return delay_s * PROBE_TRIES if operation == "monitor" else delay_s
 
     def _log_row(self, process: SimProcess, request: RowFired) -> None:
         if request.row not in ROUTINE_ROWS:
@@ -233,11 +207,8 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended, process.outcomes = tuple(process.outcomes), []
-        if (node := process.node).hanging or self.sim.services.faults.operations:
-            noticed = {it.machine.job.sid for it in node.workers if self._find_delay_s(node, it.request) == inf}
-            noticed |= node.hanging & {STATE_DISK}
-            ended += tuple(Outcome("", subject, HANG_NOTICE) for subject in sorted(noticed))
-        return ended
+        assert isinstance(process.supervision, SimulatedSupervision)
+        return *ended, *(Outcome("", subject, HANG_NOTICE) for subject in process.supervision.list_hanging())
 
     def _run_check(self, lrm: SimProcess, request: RunCheck) -> None:
         outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
@@ -280,7 +251,7 @@ class RequestHandler:
                 code = "success"
             self._copy_outcomes.setdefault(lrm.number, []).append(Outcome(job.request_id, job.sid, code))
 
-        self.sim.schedule(self._draw_duration_s(job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
+        self.sim.schedule(draw_duration_s(self.sim, job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
 
     def _find_services(self, lrm: SimProcess, request: FindServices) -> object:
         working = [worker.machine.job for worker in lrm.node.workers]
@@ -549,10 +520,6 @@ class RequestHandler:
 
     # ---------------------------------------------------------------------------------------------------- services
 
-    def _draw_duration_s(self, sid: str, min_s: float, max_s: float) -> float:
-        hangs_s = HANG_DELAY_S if sid in self.sim.services.hanging else 0.0
-        return self.sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
-
     def _finish_later(self, process: SimProcess, delay_s: float, action: Callable[[], Any]) -> object:
         """Run an action after a delay, even if the requesting process has ended, unless the operation was killed."""
         operations = process.node.operations
@@ -569,7 +536,8 @@ class RequestHandler:
 
     def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> bool:
         """End the commands that an earlier LRM has left."""
-        operations, own = lrm.node.operations, {worker.number for worker in lrm.node.workers}
+        assert isinstance(lrm.supervision, SimulatedSupervision)
+        operations, own = lrm.node.operations, {*lrm.supervision.tasks, *(it.number for it in lrm.node.workers)}
         # While a service hangs, commands cannot be killed.
         if not self.sim.services.hanging:
             operations.intersection_update(own)
@@ -605,7 +573,7 @@ class RequestHandler:
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.sim.checker.on_workers_ended(lrm)
-        lrm.health.retain(())
+        lrm.supervision.forget_all()
         node.survivors |= sids & node.running & services.uncontained
         node.pending_writes |= sids & node.running & services.on_shared_storage
         self._retransmit_later(node)
@@ -627,28 +595,42 @@ class RequestHandler:
     def _get_operations(self, worker: SimProcess) -> JobOperations:
         if worker.operations is None:
             lrm = worker.root
-            worker.operations = JobOperations(self._get_host(worker.node), lrm.health, lrm.silent, worker.machine.job)
+            worker.operations = JobOperations(self._get_host(worker.node), lrm.supervision, worker.machine.job)
         return worker.operations
 
-    def _probe(self, process: SimProcess, request: Probe) -> object:
-        """Answer at once; if the monitor hangs, answer or end the worker after ``PROBE_GIVE_UP_S``."""
-        operations = self._get_operations(process)
+    def _probe(self, worker: SimProcess, request: Probe) -> object:
+        try:
+            return self._await(worker, self._get_operations(worker).probe(request))
+        except ServiceError as error:
+            return self._end_undetermined(worker, error)
 
-        def probe() -> object:
+    def _end_undetermined(self, worker: SimProcess, error: ServiceError) -> object:
+        problem = Problem(str(error), self.sim.now)
+        self.sim.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
+        return ANSWER_LATER
+
+    def _await(self, worker: SimProcess, waiting: Waiting[object]) -> object:
+        """Return the result of an operation, or ANSWER_LATER if it must wait for the tasks of parts."""
+        try:
+            duration_s = next(waiting)
+        except StopIteration as end:
+            return end.value
+
+        def proceed() -> None:
             try:
-                return operations.probe(request)
+                answer = self._await(worker, waiting)
             except ServiceError as error:
-                problem = Problem(str(error), self.sim.now)
-                self.sim.finish(process, replace(undetermined_outcome(process.machine.job), problem=problem))
-                return ANSWER_LATER
+                answer = self._end_undetermined(worker, error)
+            if answer is not ANSWER_LATER:
+                self.sim.answer(worker, answer)
 
-        def finish() -> None:
-            if (answer := probe()) is not ANSWER_LATER:
-                self.sim.answer(process, answer)
+        def resume() -> None:
+            if worker.resume is resume:
+                worker.resume = None
+                self.sim.proceed(worker, proceed)
 
-        if request.sid not in self.sim.services.unresponsive:
-            return probe()
-        self.sim.schedule(PROBE_GIVE_UP_S, lambda: self.sim.proceed(process, finish))
+        worker.resume = resume
+        self.sim.schedule(duration_s / worker.node.clock_rate, resume)
         return ANSWER_LATER
 
     def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> object:
@@ -657,36 +639,24 @@ class RequestHandler:
                 self.sim.checker.on_service_action(process.node, request.sid, "unlock")
             return self._get_operations(process).unlock(request)
 
-        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), unlock)
+        return self._finish_later(process, draw_duration_s(self.sim, request.sid, 0.01, 0.4), unlock)
 
-    def _start(self, process: SimProcess, request: Start) -> object:
-        def start() -> None:
-            self.sim.checker.on_service_action(process.node, request.sid, "start")
-            if isinstance(request, RestartMembers):
-                self._get_operations(process).restart_parts(request)
-            else:
-                self._get_operations(process).start(request)
-                process.node.instances[request.sid] = name_instance(request.sid, request.config)
-            if request.sid in process.node.running:
-                process.node.copies.discard(request.sid)  # it is the legitimate instance now
-                self.sim.log(process, f"STARTS {request.sid}")
-                self.sim.checker.on_service_running(process.node, request.sid)
+    def _start(self, worker: SimProcess, request: Start) -> object:
+        self.sim.checker.on_service_action(worker.node, request.sid, "start")
+        if not isinstance(request, RestartMembers):
+            worker.node.instances[request.sid] = name_instance(request.sid, request.config)
+        return self._await(worker, self._get_operations(worker).start(request))
 
-        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 0.4), start)
-
-    def _stop(self, process: SimProcess, request: Stop) -> object:
-        def stop() -> bool:
-            if process.machine.job.purpose is not Purpose.SHUTDOWN:
-                self.sim.checker.on_service_action(process.node, request.sid, "stop")
-            has_stopped = self._get_operations(process).stop(request)
+    def _stop(self, worker: SimProcess, request: Stop) -> object:
+        def stop() -> Waiting[bool]:
+            has_stopped = yield from self._get_operations(worker).stop(request)
             if has_stopped:
-                self.sim.log(process, f"STOPS {request.sid}")
+                self.sim.log(worker, f"STOPS {request.sid}")
             return has_stopped
 
-        process.root.health.prepare_stop(request.sid)  # a real stop begins with this, and takes its time afterwards
-        if request.sid not in process.node.running:
-            return stop()
-        return self._finish_later(process, self._draw_duration_s(request.sid, 0.01, 1.5), stop)
+        if worker.machine.job.purpose is not Purpose.SHUTDOWN:
+            self.sim.checker.on_service_action(worker.node, request.sid, "stop")
+        return self._await(worker, stop())
 
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""
@@ -717,7 +687,7 @@ class RequestHandler:
             self.sim.services.stalling.remove(request.sid)
             self._await_cancellation(process)
             return self._finish_later(process, STALL_S, lambda: False)
-        return self._finish_later(process, self._draw_duration_s(request.sid, 0.1, 2.0), move)
+        return self._finish_later(process, draw_duration_s(self.sim, request.sid, 0.1, 2.0), move)
 
     def _await_cancellation(self, worker: SimProcess) -> None:
         """Let a stalled move fail as soon as it is cancelled. For any other move, a cancellation comes too late."""

@@ -13,12 +13,10 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from hacore.core.daemons import replica_runs
-from hacore.core.documents.checks import CheckResult
 from hacore.core.documents.node_reports import ReplicaReport, read_current, record_key
 from hacore.core.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
-from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.evidence.observations import (
     MainProcess,
     Observations,
@@ -54,11 +52,9 @@ from hacore.core.operations.driver import (
 from hacore.core.operations.host import ServiceHost, StartRecords
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import (
-    EXIT_NOTICE,
     JSON,
     Busy,
     EmitEvent,
-    Outcome,
     Request,
     RequestGenerator,
     ServiceDescription,
@@ -532,25 +528,3 @@ class SimulatedHost(ServiceHost):
 
     def report_problem(self, sid: str, problem: Exception) -> None:
         """Discard the problem, because the simulator has logged its cause."""
-
-
-PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
-
-
-def track_health(sim: SimulatorControl, lrm: SimProcess) -> HealthTracker:
-    """Return the tracker for a new LRM."""
-
-    def begin(monitor: Monitor) -> None:
-        result = PASSED if sim.services.answers(lrm.node.name, monitor.sid, monitor.part) else TIMED_OUT
-        sim.schedule(0.01 if result is PASSED else monitor.counter.check.timeout_s, partial(end, monitor, result))
-
-    def end(monitor: Monitor, result: CheckResult) -> None:
-        if not lrm.alive or tracker.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
-            return
-        if not lrm.paused and monitor.record(result, sim.read_clock(lrm.node)):
-            lrm.outcomes.append(Outcome("", monitor.sid, EXIT_NOTICE, health=tracker.report(monitor.sid)))
-            sim.wake(lrm)
-        sim.schedule(monitor.counter.interval_s(sim.read_clock(lrm.node)), partial(begin, monitor))
-
-    tracker = HealthTracker(begin)
-    return tracker

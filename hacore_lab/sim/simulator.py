@@ -29,20 +29,16 @@ from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
-from hacore.core.evidence.health import find_detection_s
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore.core.protocol.requests import (
-    EXIT_NOTICE,
     JSON,
     STATE_DISK,
     Committed,
     Conflict,
-    Health,
     Job,
-    Outcome,
     Problem,
     Request,
     Sleep,
@@ -52,7 +48,8 @@ from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
-from hacore_lab.sim.simulated_host import Replicas, track_health
+from hacore_lab.sim.simulated_host import Replicas
+from hacore_lab.sim.simulated_parts import SimulatedSupervision
 from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import SafetyChecker
 from hacore_lab.table_stepper import use_table_stepper
@@ -106,6 +103,7 @@ class Simulator(SimulatorControl):
             "crm": lambda node: crm(node, self.timings[node], tables),
             "lrm": lambda node: lrm(node, self.timings[node], tables),
         }
+        self._part_tables = tables
         self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
         self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda _, __: None
         """Called before each request of a process; may pause or kill it."""
@@ -163,7 +161,7 @@ class Simulator(SimulatorControl):
         if kind == "mux":
             self.handler.hand_over_clients(process)
         elif kind == "lrm":
-            process.health = track_health(self, process)
+            process.supervision = SimulatedSupervision(self, process, self._part_tables)
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
         self.schedule(self.rng.uniform(0, 0.2), lambda: self._start_round(process))
 
@@ -334,10 +332,12 @@ class Simulator(SimulatorControl):
             process.signals.add(signal)
             self.wake(process)
 
-    def notify_exit(self, node: Node, sid: str, states: Mapping[str, Health] = {}) -> None:
+    def notify_exit(self, node: Node, sid: str) -> None:
+        """Give the node's LRM a notice that the service may have ended."""
         if lrm := node.daemons.get("lrm"):
-            lrm.outcomes.append(Outcome("", sid, EXIT_NOTICE, health={**lrm.health.report(sid), **states}))
-            self.wake(lrm)
+            assert isinstance(lrm.supervision, SimulatedSupervision)
+            lrm.supervision.record_exit(sid)
+            lrm.supervision.give_notice(sid)
 
     # ------------------------------------------------------------------------------------------ reloads and timings
 
@@ -468,10 +468,8 @@ class Simulator(SimulatorControl):
             lrm = process.root
             if process.machine.state == "unknown":
                 result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
-            if (job := process.machine.job).checks or lrm.health.report(job.sid):
-                result = replace(result, health=lrm.health.report(job.sid), detection_s=find_detection_s(job))
             if process.operations:
-                result = process.operations.add_holder(result)
+                result = process.operations.finish(process.operations.add_holder(result))
             lrm.outcomes.append(result)
             self.checker.on_outcome(lrm, result)
             if lrm.sleep and lrm.sleep.is_ended_by(result):
@@ -492,8 +490,8 @@ class Simulator(SimulatorControl):
 
     def _sleep(self, process: SimProcess, sleep: Sleep) -> None:
         process.sleep = sleep
-        if process.health.monitors:
-            process.health.retain(process.machine.duties.monitored_services)
+        if process.supervision.services:
+            process.supervision.retain(process.machine.duties, [it.machine.job.sid for it in process.node.workers])
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
         self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
         if process.kind == "crm" and process.lease_messages:

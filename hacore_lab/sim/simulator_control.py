@@ -6,10 +6,10 @@ Request handlers, fencing devices and replicas depend on this module, and the si
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
-from hacore.core.protocol.requests import Committed, Conflict, Health, Job, Transact
+from hacore.core.protocol.requests import Committed, Conflict, Job, Transact
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
@@ -53,8 +53,8 @@ class SimulatorControl(SimulatorCore, ABC):
         """End a process's sleep, after a moment."""
 
     @abstractmethod
-    def notify_exit(self, node: Node, sid: str, states: Mapping[str, Health] = {}) -> None:
-        """Give the node's LRM a notice that the service may have ended, with these states of its parts."""
+    def notify_exit(self, node: Node, sid: str) -> None:
+        """Give the node's LRM a notice that the service may have ended."""
 
     @abstractmethod
     def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:

@@ -18,7 +18,7 @@ from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
 from hacore.core.documents.schema import SETTINGS, STATUS, settings_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
-from hacore_lab.sim.request_handlers import PROBE_GIVE_UP_S
+from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
 from hacore_lab.sim.simulator import Simulator
 
 POLL_INTERVAL_S = 1.0
@@ -70,19 +70,20 @@ def _awaits_failed_check(sim: Simulator) -> bool:
         not sim.services.answers(name, sid, part)
         for name, node in sim.nodes.items()
         for process in node.daemons.values()
-        for sid, monitors in process.health.monitors.items()
-        for part in monitors
+        for sid, monitors in process.supervision.health.monitors.items()
+        for part, monitor in monitors.items()
+        if monitor
     )
 
 
 def _retries_part(sim: Simulator) -> bool:
-    """Whether an optional or stopped part of a group may be in a pause after a failure."""
+    """Whether an optional part of a group may be in a pause after a failure."""
     return any(
-        part.failures and part.health
+        part.is_optional and part.state != "running"
         for node in sim.nodes.values()
         for process in node.daemons.values()
-        for group in process.health.detached.values()
-        for part in group.parts.values()
+        for group in process.supervision.services.values()
+        for part in group.parts
     )
 
 

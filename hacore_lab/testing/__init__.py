@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
+from hacore.core.protocol.requests import Job
+from hacore.core.supervision.parts import PartTask, Supervision, Supervisor, Waiting
 from hacore.services.local_host import LocalHost
 
 
@@ -50,28 +54,46 @@ class ServiceCalls:
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the processes whose exit makes a probe due at once."""
-        return self._open(sid, config).observe(Context()).list_main_pids()
+        return [pid for part in self._open(sid, config).observe(Context()).parts for pid in part.list_main_pids()]
 
     def start(self, sid: str, config: Config) -> None:
         """Start all parts, without waiting for the health checks that some bring along."""
         service = self._open(sid, config)
-        service.start()
-        for part in service.parts:
-            if service.is_group and not self._host.started.is_part_started(part):
-                service.restart_parts(part.sid)
+        if not service.is_group:
+            service.start_alone(service.parts[0])
+            return
+        supervisor = self._supervise(service)
+        self._wait(supervisor.change(service.stop_part, service.start_part))
+        if (failed := supervisor.find_failed()) and failed.problem:
+            with suppress(ServiceError):
+                self._wait(supervisor.stop(None))
+            raise ServiceError(str(failed.problem))
+
+    def _supervise(self, service: Service) -> Supervisor:
+        """Return a supervisor that runs the tasks of the parts at once, in this thread."""
+        return Supervision(PartTask.run, HealthTracker(print)).supervise(service, Job("", service.sid, "", {}))
+
+    def _wait(self, waiting: Waiting[None]) -> None:
+        for duration_s in waiting:
+            self._host.pause(duration_s)
 
     def list_side_effects(self, sid: str, config: Config) -> list[str]:
         """End the start as a worker's probe does, and return what has appeared meanwhile and would be a warning."""
         service = self._open(sid, config)
-        appeared = service.update_side_effects(service.observe(Context()))
-        return list_unexplained(sorted(appeared), service.footprints.holds, ())
+        appeared = service.update_side_effects(service.observe(Context()).list_starting())
+        if appeared is None:
+            raise ServiceError(f"{sid}: its side effects cannot be examined")
+        return list_unexplained(appeared, service.footprints.holds, ())
 
     def adopt(self, sid: str, config: Config) -> None:
         service = self._open(sid, config)
-        service.adopt(service.observe(Context()))
+        running = service.observe(Context()).running
+        service.adopt([part for part in service.parts if part.sid in running or not service.is_group])
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
-        self._open(sid, config).stop(timeout_s)
+        supervisor = self._supervise(service := self._open(sid, config))
+        supervisor.parts[0].is_recorded |= not service.is_group  # so that its stop runs without a probe
+        self._wait(supervisor.stop(timeout_s))
 
     def kill(self, sid: str, config: Config) -> None:
         self._open(sid, config).kill()

@@ -20,7 +20,7 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.properties import REPLAY
-from hacore.core.protocol.requests import EXIT_NOTICE, HANG_NOTICE, Job, Outcome, Request
+from hacore.core.protocol.requests import EXIT_NOTICE, HANG_NOTICE, PROGRESS_NOTICE, Job, Outcome, Request
 from hacore.node.trace.format import request_fields
 from hacore_lab.table_stepper import use_table_stepper
 from hacore_lab.trace_check.decoding import as_recorded, decode_answer
@@ -28,7 +28,7 @@ from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
 
 _HOST_EVENTS = ("operation_failed", "member_start", "member_stop")
 """Beginnings of the events that drivers emit, not daemons."""
-_NOTICES = frozenset({EXIT_NOTICE, HANG_NOTICE})
+_NOTICES = frozenset({EXIT_NOTICE, HANG_NOTICE, PROGRESS_NOTICE})
 
 DAEMON_CLASSES: dict[str, type[Crm] | type[Lrm]] = {"crm": Crm, "lrm": Lrm}
 ENVELOPE_KEYS = frozenset({"t", "node", "daemon", "worker", "request_id", "answer"})

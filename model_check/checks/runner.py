@@ -28,7 +28,13 @@ from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, 
 from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
-from model_check.checks.safety import explore_config, explore_second_copy, explore_watchdog_mux, find_violation
+from model_check.checks.safety import (
+    explore_config,
+    explore_parts,
+    explore_second_copy,
+    explore_watchdog_mux,
+    find_violation,
+)
 from model_check.checks.table_loader import load_tables
 from model_check.checks.table_models import TABLE_MODELS
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
@@ -154,6 +160,7 @@ class CheckRun:
             "reachability", level, lambda: check_reachability(configs, [*map(self._finish, explorations)], loaded)
         )
         yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded, self.results))
+        yield Job("explore", "parts", partial(explore_parts, loaded, self.results))
         yield Job("explore", "second copy", partial(explore_second_copy, loaded))
         yield from (Job("explore", it.name, partial(it.explore, loaded, self.results)) for it in TABLE_MODELS)
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:

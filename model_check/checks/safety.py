@@ -32,6 +32,7 @@ from model_check.models.multiplexer import (
     MultiplexerConfig,
     build_multiplexer_model,
 )
+from model_check.models.parts import PART, build_part_model
 from model_check.models.pmxcfs import PMXCFS_PROPERTIES
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES, add_safety
 from model_check.models.rolling_upgrade import mixed_version_model
@@ -114,6 +115,13 @@ def explore_second_copy(tables: Mapping[str, Table]) -> Check:
     """Check the copy table in its own model."""
     sentence = "The stop of a second copy spares a service that belongs on the node, or is being assigned to it."
     return explore_model(build_copy_model(tables["copy"]), "explore", "second copy", sentence, {}, tables=tables)
+
+
+def explore_parts(tables: Mapping[str, Table], results: ResultCache | None = None) -> Check:
+    """Check the part table in its own model."""
+    sentence = "A service has ended only if all its parts have, despite actions that fail, and monitors that err."
+    model, figures = build_part_model(tables["part"]), {"parts": PART.size}
+    return explore_model(model, "explore", "parts", sentence, figures, tables=tables, results=results)
 
 
 def explore_model(

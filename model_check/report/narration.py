@@ -24,6 +24,7 @@ ACTORS = {
     "lrm": "The LRM of node {n}",
     "crm": "CRM {m}",
     "worker": "A worker on node {n}",
+    "part": "The supervisor of part {p}",
     "copy": "The LRM",
     "replica": "Run {p} of the replica table",
     "takeover": "The takeover daemon of node {n}",

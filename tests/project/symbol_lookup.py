@@ -33,6 +33,7 @@ def find_places(name: Fact | Action) -> list[Place]:
     searches = [
         ("declared", _index("hacore.core.protocol", _declarations)),
         (role, _index("hacore.core.daemons", _bindings)),
+        (role, _index("hacore.core.supervision", _bindings)),
         (role, _index("hacore.core.manager", _bindings)),
         (role, _index("hacore.node.runtime", _bindings)),
         ("modelled", _index(MODEL_PACKAGE, _bindings)),

@@ -186,7 +186,7 @@ def focused_runs() -> Iterator[FaultRun]:
 
 def model_rows(tables: Mapping[str, Table]) -> set[str]:
     """Return the rows that fire in some configuration of `hacore protocol check`, or in a model of their own."""
-    in_own_model = {row.id for name in ("watchdog", "copy", "replica", "takeover") for row in tables[name].rows}
+    in_own_model = {row.id for name in ("watchdog", "part", "copy", "replica", "takeover") for row in tables[name].rows}
     return {row.id for row in observable_rows(tables)} - UNREACHABLE_ROWS.keys() | in_own_model
 
 
@@ -278,7 +278,7 @@ def is_untraced(row_id: str) -> bool:
     name = row_id.partition(".")[0]
     row = TABLES[name].by_id[row_id]
     return row_id in ROUTINE_ROWS or (
-        name in {"service", "node", "disarm", "copy"} and row.state == row.target and not row.do
+        name in {"service", "node", "disarm", "part", "copy"} and row.state == row.target and not row.do
     )
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.document_repair import advise_repair
-from hacore.core.documents.checks import FAILED, STOPPED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
+from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
     COPIES_REPORT,
     HANGS_REPORT,
@@ -51,13 +51,13 @@ from hacore.core.documents.schema import (
     member_key,
     members_of,
     resources_of,
+    select_optional,
     settings_of,
     status_of,
     timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
-from hacore.core.evidence.detached_parts import select_optional
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.dry_run import (
     describe_held_starts,
@@ -655,13 +655,13 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
 
-_DOWN_STATES = {it: it for it in (WAITING, STOPPING, STOPPED, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
+_DOWN_STATES = {it: it for it in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERVED: "unknown"}
 """The state that is shown for each state that a node reports of a part that does not work."""
 
 
 def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
     """Return the required parts, or WHOLE, that are not known to run."""
-    return {part: health for part, health in parts.items() if health.state in _DOWN_STATES and not health.is_detached}
+    return {part: health for part, health in parts.items() if health.state in _DOWN_STATES and not health.is_optional}
 
 
 def _describe_part(part: str, health: Health) -> str:
@@ -673,7 +673,7 @@ def _describe_part(part: str, health: Health) -> str:
 def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:
     """Return the parts that were added since the group's start as unobserved: its outcome does not cover them."""
     added = resource.added_versions if resource else {}
-    return {part: Health(UNOBSERVED, is_detached=True) for part, version in added.items() if version > started_version}
+    return {part: Health(UNOBSERVED, is_optional=True) for part, version in added.items() if version > started_version}
 
 
 def _build_part(
@@ -690,8 +690,7 @@ def _build_part(
         return PartStatus(part, exits, state, None, None, health.reason or None)
     if health and record.state == "started":
         return PartStatus(part, exits, "running", health.state, health.reason or None)
-    states = {it.state for it in parts.values() if not it.is_detached}
-    runs = "stopped" in states or (record.state == "started" and (outcome == "success" or "waiting" in states))
+    runs = record.state == "started" and (outcome == "success" or bool(_select_absent(parts)))
     return PartStatus(part, exits, "running" if runs else "unknown", None, None)
 
 

@@ -285,13 +285,13 @@ def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
     for member in service.members:
         subject = f"{member.id} of {sid}"
         logs = f"see `hacore logs {member.id}`"
-        if member.state == FAILED:
+        if member.state == FAILED and member.optional:
             problem = f"the optional member {subject} has failed on {service.node}, and is retried: {member.problem}"
             remedy = f"{logs}; a change of its settings needs `hacore restart {sid}`"
             yield Condition(WarningCode.MEMBER_FAILED, sid, problem, remedy)
-        elif member.problem:
-            verb = "stopped" if member.state == STUCK else "monitored"
-            problem = f"{subject} cannot be {verb} on {service.node}, which would block a move: {member.problem}"
+        elif member.problem and member.state != FAILED:
+            verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
+            problem = f"on {service.node}, {subject} cannot be {verb}: {member.problem}"
             yield Condition(WarningCode.MEMBER_STUCK, sid, problem, f"hacore keeps trying; {logs}")
         elif service.running and member.state != "running":
             yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not started yet")

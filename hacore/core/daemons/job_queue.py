@@ -21,6 +21,8 @@ from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
 MIN_BATCH_SIZE, MAX_BATCH_SIZE = 5, 64
 """How many jobs one step starts, if not just one. More would delay the next renewal."""
+SLOW_JOB_S = 10.0
+"""A job that takes longer may hang until its timeout. Jobs of healthy services then get a further worker."""
 MAX_EARLY_CHECKS = 2
 """Per service and ``monitor_s``. Otherwise a crash loop, or false notices, would keep the LRM and the store busy."""
 
@@ -52,15 +54,22 @@ class RunningJobs:
         """Services that cannot fail without a notice, and have had none since their last job began."""
         self.last_started_s: dict[str, float] = {}
         """By service: when the round began that started its last worker; -inf if it may have ended since."""
+        self._began_s: dict[str, float] = {}
+        """The same for the running jobs, whatever notices have come."""
         self._notices_s: dict[str, list[float]] = {}
         """By service: when notices of its exit have made a check due."""
 
     def is_busy(self, sid: str) -> bool:
         return sid in self.running or sid in self.blocked
 
+    def list_recent(self, now_s: float) -> list[Job]:
+        """Return the running jobs that are not slow. Live moves count as slow, because they may take an hour."""
+        jobs = (job for job in self.running.values() if job.state != "migrate")
+        return [job for job in jobs if now_s - self._began_s[job.sid] < SLOW_JOB_S]
+
     def record_start(self, job: Job, round_start_s: float) -> None:
         self.starting = self.running[job.sid] = job
-        self.last_started_s[job.sid] = round_start_s
+        self.last_started_s[job.sid] = self._began_s[job.sid] = round_start_s
         self.self_reporting.add(job.sid)  # already now, because a notice may precede the outcome
         if job.state in {"started", "watch"}:
             self.kept.add(job.sid)
@@ -68,7 +77,7 @@ class RunningJobs:
             self.kept.discard(job.sid)
 
     def record_end(self, outcome: Outcome) -> None:
-        del self.running[outcome.sid]
+        del self.running[outcome.sid], self._began_s[outcome.sid]
         if not outcome.is_self_reporting:
             self.self_reporting.discard(outcome.sid)
 
@@ -232,7 +241,7 @@ class Backlog:
 
     def __init__(self) -> None:
         self.waiting: list[Job] = []
-        """The jobs for which a worker is free, first the one that has waited longest, then by priority."""
+        """The jobs for which a worker is free, in order: untried services first, then by waiting time and priority."""
         self.ready_job: Job | None = None
         """The first of them for which it is not too early."""
         self.early: set[str] = set()
@@ -240,17 +249,15 @@ class Backlog:
         self.since_s: dict[tuple[str, str], float] = {}
         """By service and request id: since when the job has waited for a worker."""
 
-    def admit(self, due: list[Job], workers: RunningJobs, duties: NodeDuties) -> None:
-        """Keep those of the due jobs for which a worker is free."""
+    def admit(self, due: list[Job], workers: RunningJobs, duties: NodeDuties, now_s: float) -> None:
+        """Keep those of the due jobs for which a worker is free. A pool whose jobs are all slow has one more."""
         free = duties.count_free_workers(workers.running.values())
-        # Live moves may take an hour, so they leave one worker for other jobs.
-        heavy = (job for job in workers.running.values() if duties.find_pool(job) is Pool.HEAVY)
-        has_spare = all(job.state == "migrate" for job in heavy)
+        without_spare = {*map(duties.find_pool, workers.list_recent(now_s))}
 
         def has_room(job: Job) -> bool:
             pool = duties.find_pool(job)
             is_brief = job.state != "migrate" or job.request_id in duties.cancelled_moves
-            return free[pool] > 0 or (pool is Pool.HEAVY and has_spare and is_brief)
+            return free[pool] > 0 or (pool not in without_spare and is_brief)
 
         self.waiting = list(filter(has_room, due))
         self.ready_job = next((job for job in self.waiting if job.sid not in self.early), None)
@@ -420,7 +427,7 @@ class JobQueue:
             and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
-        if due and len(workers.running) < MAX_PROBES:
+        if due and len(workers.list_recent(now_s)) < MAX_PROBES:
             _, sid = min(due)
             job = duties.make_job(sid, duties.status.services[sid], executed=False, tries=0)
             request_id = Purpose.UPKEEP.make_request_id(sid)
@@ -432,7 +439,7 @@ class JobQueue:
 
     def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
         """Select the job that has waited longest."""
-        self.backlog.admit(self._list_due_jobs(duties, now_s, round_start_s), self.workers, duties)
+        self.backlog.admit(self._list_due_jobs(duties, now_s, round_start_s), self.workers, duties, now_s)
 
     def _list_due_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
         """Return the jobs that are due, in order, and note those for which it is too early."""
@@ -440,7 +447,7 @@ class JobQueue:
         self.backlog.early.clear()
         self.start_gate.searches.clear()
         self.start_gate.checked.clear()
-        jobs: list[tuple[float, int, Job]] = []
+        jobs: list[tuple[tuple[bool, float, int], Job]] = []
         for sid, record in duties.local_records:
             if (job := self._make_due_job(sid, record, duties, now_s, round_start_s)) is None:
                 continue
@@ -457,9 +464,10 @@ class JobQueue:
                 self.workers.kept.discard(sid)
             elif is_delayed or self.retries.is_start_paused(job, record, since_s, now_s):
                 self.backlog.early.add(sid)
-            jobs.append((since_s, -duties.resource_or_default(sid).priority, job))
+            has_failed = bool(job.tries or record.failed_nodes or record.failed_cycles)
+            jobs.append(((has_failed, since_s, -duties.resource_or_default(sid).priority), job))
         self.backlog.since_s = waiting_since_s
-        return [job for _, _, job in sorted(jobs, key=lambda entry: entry[:2])]
+        return [job for _, job in sorted(jobs, key=lambda entry: entry[0])]
 
     def _make_due_job(
         self, sid: str, record: ServiceRecord, duties: NodeDuties, now_s: float, round_start_s: float

@@ -125,6 +125,11 @@ class Worker(StateMachine):
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
+        self.failed_optional += self.observation.failed_optional
+        for member in self.observation.failed_optional:
+            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
+        if self.state == "repairing":  # it has failed during the repair of another member
+            yield from self._report_failed_member()
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -177,11 +182,7 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        self.failed_optional = self.observation.failed_optional
-        for member in self.failed_optional:
-            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
-        first = self.failed_member or self.observation.next_member
-        yield from ask(RestartMembers(self.job.sid, self.job.config, first))
+        yield from ask(RestartMembers(self.job.sid, self.job.config, self.failed_member))
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:

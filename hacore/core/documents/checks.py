@@ -18,11 +18,9 @@ from hacore.core.protocol.requests import Health
 STARTING, HEALTHY, UNHEALTHY, UNKNOWN = "starting", "healthy", "unhealthy", "unknown"
 UNMONITORED = "unmonitored"
 """The state of a part that runs with neither a process nor a check."""
-WAITING, FAILED, STUCK, UNOBSERVED = "waiting", "failed", "stuck", "unobserved"
-"""The states of a detached part that does not work: it waits for its start, has failed, cannot be stopped, or its
-monitor fails."""
-STOPPING, STOPPED = "stopping", "stopped"
-"""The states of a service or a part that has ended or is being stopped, while its worker may still be at work."""
+WAITING, FAILED, STOPPING, STUCK, UNOBSERVED = "waiting", "failed", "stopping", "stuck", "unobserved"
+"""The states of a part that is not known to work: it waits for its start, has failed, is being stopped, cannot be
+stopped, or its monitor has no answer."""
 KINDS = ("command", "http", "tcp")
 START_INTERVAL_S = 1.0
 """The longest interval in the start period, so that what waits for the first success is not delayed."""
@@ -106,7 +104,7 @@ def validate_optional_members(sid: str, resource: Resource) -> None:
 
 def is_ready(health: Mapping[str, Health]) -> bool:
     """Whether all parts that must run do, and have passed their checks. A check that cannot be run delays nothing."""
-    return all(part.is_detached or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
+    return all(part.is_optional or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
 
 
 def is_unmonitored(health: Mapping[str, Health]) -> bool:

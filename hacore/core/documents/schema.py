@@ -27,7 +27,7 @@ heartbeat/*     each node's daemons, for their own node
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
@@ -795,6 +795,12 @@ def dump(value: object) -> JSON:
 def lrm_key(node: str) -> str:
     """The key of a node's LRM status."""
     return f"lrm/{node}"
+
+
+def select_optional(parts: Sequence[str], names: Collection[str]) -> frozenset[str]:
+    """Return the ids of the optional parts. One part stays required, even if the names are meant for other parts."""
+    optional = frozenset(part for part in parts if part.partition(":")[2] in names)
+    return optional.difference(parts[:1]) if optional.issuperset(parts) else optional
 
 
 def member_key(sid: str, member: str) -> str:

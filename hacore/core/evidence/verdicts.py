@@ -88,8 +88,6 @@ class Context(NamedTuple):
     """Whether the service may have been started since the node booted, and was not stopped since."""
     lacks_prerequisites: bool = False
     """Whether an earlier part of its group is stopped, such as the disk with its configuration."""
-    was_just_stopped: bool = False
-    """Whether the current operation has stopped the service, and has verified its end."""
 
 
 class Judgement(NamedTuple):
@@ -111,6 +109,10 @@ class Judgement(NamedTuple):
         """Whether the state is unknown because the service itself has not answered. If that lasts, it has failed."""
         reports = (it for it in self.observations if isinstance(it, Report))
         return self.state == "unknown" and any(report.state == "silent" for report in reports)
+
+    def list_main_pids(self) -> list[int]:
+        """Return the processes whose exit makes the next monitor due at once."""
+        return [it.pid for it in self.observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
 
     def explain(self) -> str:
         """Return a line for operators about a service that does not work."""
@@ -192,9 +194,6 @@ def _correct(report: Report, observations: Observations, context: Context) -> Re
         case "running" if HeldResource("", is_exact=True) in kernel:
             # The agent may have reached the resource on another node, as IPv6addr does with a ping.
             return Report("stopped", "the kernel does not have its resource")
-        case "silent" if context.was_just_stopped and kernel:
-            # The agent has just answered the stop. Otherwise a service whose monitor hangs could never leave its node.
-            return Report("stopped")
         case "missing" if not context.was_started:
             return Report("stopped", report.text)
         case "failed" | "error" if context.lacks_prerequisites and not context.was_started and _is_clear(kernel):
@@ -224,25 +223,20 @@ class GroupJudgement(NamedTuple):
         """The state of the whole: running if all parts are that must, and stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
-    def list_processless(self) -> list[str]:
-        """Return the parts that run without any process."""
-        return [part.sid for part in self.parts if Unmonitored() in part.observations]
-
-    def list_main_pids(self) -> list[int]:
-        """Return the processes whose exit makes the next probe due at once."""
-        observations = (it for part in self.parts for it in part.observations)
-        return [it.pid for it in observations if isinstance(it, MainProcess) and it.is_alive and it.pid]
+    def list_starting(self) -> list[str]:
+        """Return the parts whose start is in progress."""
+        return [part.sid for part in self.parts if PendingStart() in part.observations]
 
 
-def judge_group(parts: Sequence[Judgement], detached: Collection[str] = ()) -> GroupJudgement:
-    """Return the state of a service from those of its parts, of which at least one is not ``detached``.
+def judge_group(parts: Sequence[Judgement], optional: Collection[str] = ()) -> GroupJudgement:
+    """Return the state of a service from those of its parts, of which at least one is not ``optional``.
 
-    The service can run without its detached parts, but cannot have ended without them.
+    The service can run without its optional parts, but cannot have ended without them.
     """
     states = [part.state for part in parts]
     running = tuple(part.sid for part, state in zip(parts, states, strict=True) if state == "running")
     expected = "running" if running else "stopped"
-    counted = [number for number, part in enumerate(parts) if not (running and part.sid in detached)]
+    counted = [number for number, part in enumerate(parts) if not (running and part.sid in optional)]
     position = next((number for number in counted if states[number] != expected), counted[0])
     return GroupJudgement(parts, position, running)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
-from hacore.core.protocol.requests import EmitEvent, Job
+from hacore.core.protocol.requests import EmitEvent
 
 
 class StartRecords(ABC):
@@ -128,7 +128,3 @@ class ServiceHost(ABC):
     def list_server_ports(self) -> Collection[int]:
         """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""
         return ()
-
-    def take_turn(self, job: Job) -> AbstractContextManager[object]:
-        """Return a context that limits how many probes run at the same time."""
-        return nullcontext()

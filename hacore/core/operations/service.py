@@ -2,8 +2,8 @@
 
 The setting ``members`` lists the parts of a group, so events, traces and messages call them members.
 
-Parts start in order, and stop in reverse order. To the protocol a group is one service. The proof requires that "not
-running" is true, so a group has ended only if all its parts have.
+This module has the operations on single parts, the searches and the kill. The part table
+(:mod:`hacore.core.supervision.parts`) puts the starts and stops in order.
 
 The agent of a part often cannot work without the parts before it, for example because its configuration is on their
 disk. Its errors must not make a stopped group count as failed, and must not be ignored while the part may run. So
@@ -17,8 +17,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar, cast
 
-from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
+from hacore.core.evidence.observations import Observations, Report, Unknown
 from hacore.core.evidence.verdicts import (
+    NO,
     YES,
     Context,
     GroupJudgement,
@@ -44,6 +45,7 @@ from hacore.core.operations.driver import (
     as_service_error,
     find_stop_timeout_s,
     possible_configs,
+    split_config,
     with_timeouts_of,
 )
 from hacore.core.operations.footprints import Footprints
@@ -52,9 +54,6 @@ from hacore.core.protocol.requests import EmitEvent, Job, Migrate, Start
 
 D = TypeVar("D", bound=ServiceDriver)
 
-MAX_START_S = 3600.0
-"""How long a group waits for a part whose own timeout is longer, such as a unit with TimeoutStartSec=infinity."""
-START_POLL_INTERVAL_S = 0.1
 NOT_KILLABLE = Containment(False, "hacore cannot kill services of its type")
 HOLD_POLL_INTERVAL_S = 0.2
 
@@ -72,13 +71,6 @@ def list_probed_names(driver: ServiceDriver, part: Part) -> Sequence[str]:
     """Return the names by which a probe recognizes the part."""
     uses = driver.describe_uses(*part)
     return uses.probed_names or [part.sid, *uses.exclusive]
-
-
-def find_own_check(driver: ServiceDriver, part: Part) -> Config:
-    """Return the health check that the running part has brought along; {} if it has none."""
-    if isinstance(driver, Inspectable) and driver.brings_health_check:
-        return driver.read_details(*part).health_check
-    return {}
 
 
 def require_end(sid: str, observations: Observations) -> None:
@@ -103,13 +95,6 @@ class Service:
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
         self.optional: Collection[str] = ()
         """The ids of a group's optional parts."""
-        self.refused: Collection[str] = ()
-        """The detached parts whose start was refused. Their agents' errors count as if they lacked their disk."""
-
-    @property
-    def core_ids(self) -> list[str]:
-        """The parts of a group that are not optional."""
-        return [part for part in self.part_ids if part not in self.optional]
 
     @property
     def part_ids(self) -> list[str]:
@@ -132,22 +117,46 @@ class Service:
 
     def observe(self, context: Context) -> GroupJudgement:
         """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
-        judgements = self._observe_parts(self.parts, context)
-        if all(found.state == "stopped" for found in judgements):
-            held = collect(self.parts[0], lambda *_: self.footprints.observe_declared())
-            if held:
-                judgements = [judge(part.sid, held) for part in self.parts]
+        judgements = self._observe_parts(context)
+        if all(found.state == "stopped" for found in judgements) and (held := self.observe_declared()):
+            judgements = [judge(part.sid, held) for part in self.parts]
         return judge_group(judgements, self.optional)
 
-    def update_side_effects(self, found: GroupJudgement) -> set[str]:
-        """Return what has appeared during the starts of the parts. ``found`` shows which starts are still pending."""
-        pending = {part.sid for part in found.parts if PendingStart() in part.observations}
-        appeared = (self.footprints.update(part, is_start_pending=part.sid in pending) for part in self.parts)
-        return {name for names in appeared for name in names}
+    def observe_declared(self) -> Observations:
+        """Return what is left of the things that the service has declared."""
+        return collect(self.parts[0], lambda *_: self.footprints.observe_declared())
 
-    def _observe_parts(self, parts: Sequence[Part], context: Context) -> list[Judgement]:
+    def monitor(self, part: Part) -> tuple[Observations, Config]:
+        """Return the observations of one part, and the health check that it has brought along; {} if it has none."""
+        driver, check = self._drivers[part.sid], {}
+        observations = collect(part, driver.observe)
+        if isinstance(driver, Inspectable) and driver.brings_health_check:
+            with suppress(ServiceError):
+                check = dict(driver.read_details(*part).health_check)
+        return observations, check
+
+    def is_recorded(self, part: Part) -> bool:
+        """Whether the part has a start record. That of a plain service is the service's own."""
+        return self.host.started.is_part_started(part) if self.is_group else self.host.started.has(self.sid)
+
+    def update_side_effects(self, starting: Collection[str], changing: Collection[str] = ()) -> tuple[str, ...] | None:
+        """Return what has appeared during the starts of the parts; None if that is unknown.
+
+        ``starting`` are the parts whose start is still pending, and ``changing`` those whose start or stop action runs.
+        """
+        appeared: set[str] = set()
+        with suppress(ServiceError):
+            for part in self.parts:
+                if part.sid in changing:  # that action writes the footprint
+                    appeared.update(self.footprints.host.read(part).appeared)
+                else:
+                    appeared.update(self.footprints.update(part, is_start_pending=part.sid in starting))
+            return tuple(sorted(appeared))
+        return None
+
+    def _observe_parts(self, context: Context) -> list[Judgement]:
         judgements = []
-        for part in parts:
+        for part in self.parts:
             judgements.append(self._observe_part(part, context))
             if judgements[-1].state == "stopped" and part.sid not in self.optional:
                 context = context._replace(lacks_prerequisites=True)
@@ -156,13 +165,10 @@ class Service:
     def _observe_part(self, part: Part, context: Context) -> Judgement:
         if self.is_group:
             context = context._replace(was_started=self.host.started.is_part_started(part))
-        if part.sid in self.refused:
-            context = context._replace(lacks_prerequisites=True)
         return judge(part.sid, collect(part, self._drivers[part.sid].observe), context)
 
-    def adopt(self, found: GroupJudgement) -> None:
-        """Treat the parts that run already as started, so that errors of their agents count from now on."""
-        running = [part for part in self.parts if part.sid in found.running or not self.is_group]
+    def adopt(self, running: Sequence[Part]) -> None:
+        """Treat parts that run already as started, so that errors of their agents count from now on."""
         if self.is_group:
             for part in running:
                 self.host.started.write_part(part)
@@ -175,52 +181,38 @@ class Service:
 
     # ---------------------------------------------------------------------------------------------------- starting
 
-    def start(self, last: str = "", start_detached: Callable[[Part], None] = lambda _: None) -> None:
-        """Start each part when the one before it runs. If one fails, stop them all again.
+    def start_part(self, part: Part, released_by: Collection[str] = ()) -> None:
+        """Record and start one part. Raises :class:`StartRefusedError` if nothing was started; no record is left then.
 
-        No part is started after ``last``, or after one that has brought a health check along. Detached parts are left
-        to ``start_detached``.
+        ``released_by`` is that of a :class:`Job`.
         """
-        if not self.is_group:
-            self._start_alone(self.parts[0])
-            return
-        for position, part in enumerate(self.parts):
-            if part.sid in self.optional:
-                start_detached(part)
-                continue
-            try:
-                self.start_part(part)
-                if self._ends_start(part, last):
-                    return
-            except ServiceError as problem:
-                # An agent that rejects its configuration also fails to stop, which would keep the others running.
-                affected = self.parts[:position] if isinstance(problem, StartRefusedError) else self.parts
-                with suppress(ServiceError):  # the worker's cleanup tries again
-                    for unstopped in self._list_unstopped(affected):
-                        self.stop_part(unstopped, None)
-                raise ServiceError(str(problem)) from problem  # never a refusal: earlier parts were started
+        driver, started = self._drivers[part.sid], self.host.started
+        self._emit("member_starting", part)
+        has_begun = False
+        try:
+            self.host.require_current([part])
+            if isinstance(driver, Claiming):
+                driver.claim(*part, released_by)
+            # The record comes first, because a kill may follow.
+            if self.is_group:
+                started.write_part(part)
+            else:
+                started.write(self.sid, split_config(part.config)[0])
+            has_begun = True
+            self.start_alone(part)
+        except ServiceError as problem:
+            if has_begun and not isinstance(problem, NotInstalledError | StartRefusedError):
+                raise
+            # An agent that rejects its configuration would also fail to stop, which would keep the service here.
+            if self.is_group:
+                started.remove_part(part)
+            else:
+                started.remove(self.sid)
+            raise StartRefusedError(str(problem)) from problem
+        self._emit("member_started", part)
 
-    def restart_parts(
-        self, first: str, last: str = "", start_detached: Callable[[Part], None] = lambda _: None
-    ) -> None:
-        """Stop the part ``first`` and those after it, and start them again like :meth:`start`."""
-        affected = self.parts[self.part_ids.index(first) :]
-        for part in self._list_unstopped(self.parts):
-            if part in affected:
-                self.stop_part(part, None)
-        for part in affected:
-            if part.sid in self.optional:
-                start_detached(part)
-                continue
-            self.start_part(part)
-            if self._ends_start(part, last):
-                return
-
-    def _ends_start(self, part: Part, last: str) -> bool:
-        return part.sid == last or bool(find_own_check(self._drivers[part.sid], part))
-
-    def _start_alone(self, part: Part) -> None:
-        """Start a service or a part, unless anything else would start it, too."""
+    def start_alone(self, part: Part) -> None:
+        """Start one part without a record, unless anything else would start it, too."""
         driver = self._drivers[part.sid]
         try:
             starters = self.check_starters_of(part)
@@ -249,57 +241,17 @@ class Service:
         is_declaring = driver.runs_commands and self.footprints.holds
         return Starters.join([starters, self.footprints.check_starters()]) if is_declaring else starters
 
-    def start_part(self, part: Part) -> None:
-        """Record and start one part of a group, and wait until it runs."""
-        self._emit("member_starting", part)
-        self.host.started.write_part(part)
-        try:
-            self._start_alone(part)
-        except NotInstalledError as problem:
-            self.host.started.remove_part(part)
-            raise ServiceError(str(problem)) from problem
-        except StartRefusedError:
-            self.host.started.remove_part(part)
-            raise
-        self._await_start(part)
-        self._emit("member_started", part)
-
-    def _await_start(self, part: Part) -> None:
-        until_s = self.host.read_clock_s() + MAX_START_S
-        while (found := self._observe_part(part, Context())).state == "running":
-            if PendingStart() not in found.observations:
-                return
-            if self.host.read_clock_s() >= until_s:
-                raise ServiceError(f"{part.sid}: it is still starting after {MAX_START_S:g} s")
-            self.host.pause(START_POLL_INTERVAL_S)
-        is_gone = found.state == "stopped"
-        raise ServiceError(f"{part.sid}: it is not running after its start" if is_gone else found.explain())
-
     # ---------------------------------------------------------------------------------------------------- stopping
 
-    def stop(self, timeout_s: float | None) -> None:
-        """Stop the parts in reverse order; they share ``timeout_s`` in proportion to their own timeouts.
-
-        If a part cannot be stopped, the parts before it keep running, because it may still use them. What the service
-        has declared gets the rest of the time to end.
-        """
-        own_s = self._find_stop_timeouts_s()
+    def share_stop_timeout_s(self, timeout_s: float | None) -> dict[str, float]:
+        """Return the stop timeout of each part: its own, or else a share of ``timeout_s`` in proportion to that."""
+        own_s = {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
+        if timeout_s is None:
+            return own_s
         total_s = sum(own_s.values())
-        until_s = self.host.read_clock_s() + (total_s if timeout_s is None else timeout_s)
-        for part in self._list_unstopped(self.parts):
-            share = own_s[part.sid] / total_s if total_s else 1 / len(own_s)
-            share_s = None if timeout_s is None else timeout_s * share
-            if self.is_group:
-                self.stop_part(part, share_s, until_s)
-            else:
-                self.stop_alone(part, share_s)
-        if held := self._await_release(until_s):
-            require_end(self.sid, held)
+        return {part: timeout_s * (it / total_s if total_s else 1 / len(own_s)) for part, it in own_s.items()}
 
-    def _find_stop_timeouts_s(self) -> dict[str, float]:
-        return {part.sid: find_stop_timeout_s(self._drivers[part.sid], part.config) for part in self.parts}
-
-    def _await_release(self, until_s: float) -> Observations:
+    def await_release(self, until_s: float) -> Observations:
         """Wait for the end of what the service has declared, and return what is left."""
         # The number of pauses is limited, too, because they take no time in the simulator.
         pauses_left = (until_s - self.host.read_clock_s()) / HOLD_POLL_INTERVAL_S
@@ -310,7 +262,7 @@ class Service:
 
     def kill(self) -> None:
         """Kill the parts in reverse order. After an error the watchdog ends the rest."""
-        for part in self._list_unstopped(self.parts):
+        for part in self._list_unstopped():
             driver = self._drivers[part.sid]
             try:
                 with as_service_error(part.sid):
@@ -334,38 +286,39 @@ class Service:
             require_end(part.sid, driver.stop(*part, timeout_s))
         self.footprints.record_end(part)
 
-    def stop_part(self, part: Part, timeout_s: float | None, until_s: float | None = None) -> None:
-        """Stop one part of a group, verify its end, and remove its record.
+    def stop_part(self, part: Part, timeout_s: float | None = None, until_s: float | None = None) -> None:
+        """Stop one part, verify its end, and in a group remove its record.
 
-        A disk first waits for the end of what the group has declared: up to ``until_s``, by default for as long as the
-        whole group may take to stop.
+        The disk of a group first waits for the end of what the group has declared: up to ``until_s``, by default for as
+        long as the whole group may take to stop.
         """
         # A guest may still be shutting down, and the agent of its disk would kill it.
-        if self.footprints.is_disk(part):
+        if self.is_group and self.footprints.is_disk(part):
             if until_s is None:
-                until_s = self.host.read_clock_s() + sum(self._find_stop_timeouts_s().values())
-            self._await_release(until_s)
+                until_s = self.host.read_clock_s() + sum(self.share_stop_timeout_s(None).values())
+            self.await_release(until_s)
         self._emit("member_stopping", part)
         with suppress(ServiceError):  # so that a failed stop is retried; a full disk must not prevent the stop
-            if not self.host.started.is_part_started(part):
+            if self.is_group and not self.is_recorded(part):
                 self.host.started.write_part(part)
         self.stop_alone(part, timeout_s)
-        # The worker probes only after the whole stop, when the disk of this part would be gone already.
-        found = self._observe_part(part, Context(was_just_stopped=True))
-        if found.state != "stopped":
+        # An agent may report a stop that it has not done. But a monitor that merely fails or hangs must not keep a
+        # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
+        found = self._observe_part(part, Context())
+        remains = judge(part.sid, [it for it in found.observations if not isinstance(it, Report)])
+        if found.is_present or remains.ended.answer is NO:
             is_running = found.state == "running"
             raise ServiceError(f"{part.sid}: it still runs after its stop" if is_running else found.explain())
-        self.host.started.remove_part(part)
+        if self.is_group:
+            self.host.started.remove_part(part)
         self._emit("member_stopped", part)
 
-    def _list_unstopped(self, parts: Sequence[Part]) -> list[Part]:
+    def _list_unstopped(self) -> list[Part]:
         """Return the parts that may run, in stop order."""
-        is_started = self.host.started.is_part_started
-        if not self.is_group or all(map(is_started, parts)):
-            return [*reversed(parts)]
-        judgements = zip(parts, self._observe_parts(parts, Context()), strict=True)
-        unstopped = [part for part, found in judgements if found.state != "stopped" or is_started(part)]
-        return unstopped[::-1]
+        if not self.is_group or all(map(self.is_recorded, self.parts)):
+            return [*reversed(self.parts)]
+        judgements = zip(self.parts, self._observe_parts(Context()), strict=True)
+        return [part for part, found in judgements if found.state != "stopped" or self.is_recorded(part)][::-1]
 
     def add_running_parts(self, current: Config) -> None:
         """Include the parts that the configuration has gained since the start, and that run all the same."""
@@ -384,7 +337,8 @@ class Service:
                     position += 1
 
     def _emit(self, event: str, part: Part) -> None:
-        self.host.emit(EmitEvent(event, {"sid": self.sid, "member": part.sid}))
+        if self.is_group:
+            self.host.emit(EmitEvent(event, {"sid": self.sid, "member": part.sid}))
 
     # ----------------------------------------------------------------------- questions that are put to all parts
 
@@ -405,7 +359,7 @@ class Service:
         driver, machine = self._drivers[part.sid], self.host.side_effects
         baseline = machine.read(part).baseline
         if baseline is None and driver.runs_commands:  # it is stopped, or was adopted
-            pids = judge_group([judge(part.sid, driver.glance(*part))]).list_main_pids()
+            pids = judge(part.sid, driver.glance(*part)).list_main_pids()
             baseline = machine.take_baseline(pids) if pids else None
         return self.footprints.explain_survivor(part, baseline)
 
@@ -434,11 +388,10 @@ def is_upgrading(host: ServiceHost, job: Job) -> bool:
     if (activity := host.observe_packages(job.sid)) is None:
         return False
     with suppress(ServiceError, OSError):  # an invalid configuration must not prevent a stop
-        recorded = host.started.read(job.sid)
-        for config in possible_configs(job.config, recorded):
+        for config in possible_configs(job.config, host.started.read(job.sid)):
             service = Service(host, job.sid, config)
             for driver, part in service.select(Packaged):
-                was_started = host.started.is_part_started(part) if service.is_group else recorded is not None
+                was_started = service.is_recorded(part)
                 software = driver.observe_software(*part)
                 if is_being_upgraded(activity, software, host.find_packages, was_started=was_started):
                     return True

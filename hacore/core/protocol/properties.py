@@ -66,6 +66,14 @@ ONLY_COPIES_STOPPED = PropertyDeclaration(
 STOP_EXCLUDES_WORKERS = PropertyDeclaration(
     "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."
 )
+ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
+    "EndedOnlyIfAllParts", "A service is reported as ended only if none of its parts runs, or is being started."
+)
+PARTS_KEEP_ORDER = PropertyDeclaration(
+    "PartsKeepOrder",
+    "A part starts and stops only on a worker's request: after the start of the required parts before it, and after "
+    "the end of those after it.",
+)
 NO_OUTDATED_PROMOTION = PropertyDeclaration(
     "NoOutdatedPromotion",
     "An outdated copy is never promoted: no replica that lacks a confirmed write becomes primary.",

@@ -390,7 +390,7 @@ class Health:
     state: str
     """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
     reason: str = ""
-    is_detached: bool = False
+    is_optional: bool = False
     """Whether the member is optional or new. For its states, see hacore.core.documents.checks."""
 
 
@@ -455,6 +455,8 @@ EXIT_NOTICE = "may_have_ended"
 or that its health has changed.
 
 Such a notice may be missing or false, so it only makes the next check of the service due at once."""
+PROGRESS_NOTICE = "parts_changed"
+"""The code of such an outcome with the states of the parts, while the service's worker is still at work."""
 HANG_NOTICE = "hangs"
 """The code of such an outcome for a job that is past its deadline. The host repeats it as long as the job hangs."""
 STATE_DISK = "disk"
@@ -553,7 +555,7 @@ class Observation:
     state: Literal["running", "stopped", "broken"]
     """``broken``: it has failed, or it was started here and is no longer found; only a stop can show its end."""
     failed_member: str = ""
-    """In a group of which some members run: the first that does not."""
+    """In a group of which some members run: the first required one that has failed."""
     is_repairable: bool = False
     """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
     busy: Busy | None = None
@@ -565,10 +567,6 @@ class Observation:
     """Whether a stop for a restart may have left writes, so that the service must not leave the node yet."""
     side_effects: tuple[str, ...] | None = None
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
-    next_member: str = ""
-    """In place of ``failed_member``: the first member whose start has waited for the health of the one before it."""
-    running_members: tuple[str, ...] = ()
-    """In a group of which some members run: these members."""
     failed_optional: tuple[str, ...] = ()
     """The optional members whose failure this probe has found."""
 
@@ -591,10 +589,9 @@ class Start(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class RestartMembers(Start):
-    """Stop a member of a group and those after it, and start them again if these stops succeed.
+    """Stop and start the members of a group as the part table has them due, and leave the others alone.
 
-    Optional and stopped members are first stopped or started as the last probe has found due. ``member`` is "" if
-    nothing else is needed.
+    ``member`` is the required one that has failed; "" if only optional members need work, or a start is continued.
     """
 
     member: str

@@ -30,8 +30,7 @@ from hacore.core.documents.node_reports import (
     is_active,
     shorten_reason,
 )
-from hacore.core.documents.schema import Capacity, Usage, dump
-from hacore.core.evidence.detached_parts import select_optional
+from hacore.core.documents.schema import Capacity, Usage, dump, select_optional
 from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError, ServiceError
 from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem

@@ -32,23 +32,24 @@ class ExitWatcher:
     def __init__(self, notify: Callable[[str], None]) -> None:
         self._notify, self._lock = notify, threading.Lock()
         self._poll: select.epoll | None = None
-        self._pidfds: dict[str, list[int]] = {}
-        """By watched service."""
+        self._pidfds: dict[str, dict[int, int]] = {}
+        """By watched service, and by process."""
 
     def watch(self, sid: str, pids: Collection[int]) -> None:
-        """Give one notice when any of the processes has exited. Does nothing if the service is watched already.
+        """Give one notice when any of the processes has exited. These replace the earlier ones of the service.
 
         Raises OSError, or RuntimeError if no thread can be started.
         """
-        if sid in self._pidfds or not pids:
+        if not pids or self._pidfds.get(sid, {}).keys() == {*pids}:
             return
         with self._lock:
-            pidfds = self._pidfds.setdefault(sid, [])
+            self._close(sid)
+            pidfds = self._pidfds[sid] = {}
             try:
-                for pid in pids:
+                for pid in {*pids}:
                     poll = self._poll = self._poll or self._start()
-                    pidfds.append(open_pidfd(pid))
-                    poll.register(pidfds[-1], select.EPOLLIN)
+                    pidfds[pid] = open_pidfd(pid)
+                    poll.register(pidfds[pid], select.EPOLLIN)
             except ProcessLookupError:
                 self._give_notice(sid)
             except (OSError, RuntimeError):  # otherwise the next call would take the service for watched
@@ -74,7 +75,7 @@ class ExitWatcher:
         while True:
             ready = {pidfd for pidfd, _ in poll.poll()}
             with self._lock:
-                for sid in [sid for sid, pidfds in self._pidfds.items() if not ready.isdisjoint(pidfds)]:
+                for sid in [sid for sid, pidfds in self._pidfds.items() if not ready.isdisjoint(pidfds.values())]:
                     self._give_notice(sid)
 
     def _give_notice(self, sid: str) -> None:
@@ -82,7 +83,7 @@ class ExitWatcher:
         self._notify(sid)
 
     def _close(self, sid: str) -> None:
-        for pidfd in self._pidfds.pop(sid, ()):
+        for pidfd in self._pidfds.pop(sid, {}).values():
             assert self._poll
             with suppress(FileNotFoundError):  # its registration has failed
                 self._poll.unregister(pidfd)  # closing is not enough while a new child has a copy

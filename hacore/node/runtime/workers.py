@@ -1,32 +1,29 @@
-"""Workers on a real node: each runs one job in a thread of its own, while the LRM's rounds continue."""
+"""Workers on a real node. Each job runs in a thread of its own, and so does each monitor, start and stop of a part."""
 
 from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
+from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties
 from hacore.core.daemons.worker import Worker, undetermined_outcome
-from hacore.core.documents.checks import STOPPING, UNOBSERVED
-from hacore.core.evidence.health import HealthTracker, find_detection_s
-from hacore.core.operations.driver import Part, ServiceError
-from hacore.core.operations.jobs import JobOperations
+from hacore.core.evidence.health import HealthTracker
+from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config
 from hacore.core.protocol.requests import (
     EXIT_NOTICE,
-    WHOLE,
+    PROGRESS_NOTICE,
     AbortOperation,
     CanMigrate,
     CollectOutcomes,
     EmitEvent,
     Flush,
     Handlers,
-    Health,
     Job,
     Migrate,
     Outcome,
@@ -41,22 +38,37 @@ from hacore.core.protocol.requests import (
     Stop,
     run_requests,
 )
+from hacore.core.supervision.jobs import JobOperations
+from hacore.core.supervision.parts import PartTask, Supervision, Waiting
+from hacore.linux.clock import now_s
 from hacore.linux.tasks import drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
-from hacore.node.reports.worker_progress import GroupProgress, is_hanging
 from hacore.node.trace.recorder import Trace
 from hacore.services.execution import OperationThread, await_turn, raise_if_cancelled
 from hacore.services.local_host import LocalHost
-from hacore.services.registry import describe_service
+from hacore.services.registry import describe_service, find_driver, list_parts
+
+TURN_WAIT_S = 0.25
+"""How long the next routine monitor waits for its turn. Otherwise monitors that hang would delay all others."""
+MAX_SILENCE_S = 60.0
+"""For how long a thread may neither wait for a command nor pause, in addition to the timeouts of its service."""
+
+
+class WorkerThread(OperationThread):
+    """Executes one job. ``news`` is set when a task of its service has ended, or a part may have failed."""
+
+    def __init__(self, home: Path, job: Job, operate: Callable[[], None]) -> None:
+        super().__init__(home, job.sid, operate)
+        self.job, self.began_s, self.news = job, now_s(), threading.Event()
 
 
 class Workers(LocalHost):
-    """Starts workers and collects their outcomes. At most MAX_PROBES checks probe at a time; the others wait.
+    """Starts workers and the tasks of their parts, and collects their outcomes.
 
-    The LRM limits all other jobs. They do not wait here, because the queue of checks may be long. ``wake`` is
-    called after each outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if
-    parts must not start here, because their data may be outdated.
+    Routine monitors take turns, MAX_PROBES at a time. The LRM limits all other jobs. ``wake`` is called after each
+    outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if parts must not
+    start here, because their data may be outdated.
     """
 
     def __init__(
@@ -72,53 +84,70 @@ class Workers(LocalHost):
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake = wake
-        exited = {WHOLE: Health(UNOBSERVED, "a main process has exited")}
-        self._exits = ExitWatcher(partial(self._give_notice, states=exited))
-        self._health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
-        self._silent: set[str] = set()
-        """See :class:`JobOperations`."""
-        self._check_turns = threading.Semaphore(MAX_PROBES)
+        self._exits = ExitWatcher(self._notice_exit)
+        health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
+        self.supervision = Supervision(self._begin_task, health, partial(self._give_notice, code=PROGRESS_NOTICE))
+        self._queue, self._turns = threading.Lock(), threading.Semaphore(MAX_PROBES)
         self._outcomes: deque[Outcome] = deque()
         self._problems: dict[str, Problem] = {}
         """By service: the last failed operation of its worker."""
-        self._progress = GroupProgress(self._health)
-        self._threads: dict[OperationThread, Job] = {}
+        self._threads: list[WorkerThread] = []
+        self._tasks: dict[OperationThread, PartTask] = {}
+        self._cancelling = threading.Lock()
+        """Keeps a worker from beginning a task that :meth:`cancel` would miss."""
         self.copy_threads: dict[str, OperationThread] = {}
         """By service: the last search for a second copy, or its stop, unless a worker has followed."""
         self.unfinished: dict[str, Start | Migrate] = {}
         """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
     def spawn(self, request: Spawn) -> None:
-        thread = OperationThread(self.home, request.job.sid, partial(self._run_job, request.job, self._outcomes))
+        thread = WorkerThread(self.home, request.job, partial(self._run_job, request.job, self._outcomes))
+        self._threads = [*self._list_workers(), thread]  # before its start, because its first task may end at once
         thread.start()
-        running = {worker: job for worker, job in self._threads.items() if worker.is_alive()}
-        self._threads = running | {thread: request.job}
+
+    def _list_workers(self) -> list[WorkerThread]:
+        return [worker for worker in self._threads if worker.is_alive()]
 
     def list_jobs(self) -> list[Job]:
-        """Return the jobs of the workers that have not ended."""
-        return [job for worker, job in self._threads.items() if worker.is_alive()]
+        """Return the jobs whose worker, or the task of a part, has not ended."""
+        tasks = [task.job for thread, task in self._tasks.items() if thread.is_alive()]
+        return [*(worker.job for worker in self._list_workers()), *tasks]
 
     def list_hanging(self) -> list[str]:
-        """Return the services whose worker is past its deadline."""
-        return [job.sid for worker, job in self._threads.items() if is_hanging(worker, job)]
+        """Return the services whose worker is past its deadline, or waits for a task that is."""
+
+        def is_hanging(worker: WorkerThread) -> bool:
+            seen_s = min(it.seen_s for it in (worker, *self._tasks) if it is worker or is_task_of(worker, it))
+            return max(seen_s, worker.began_s) + _sum_timeouts_s(worker.job) < late_s
+
+        def is_task_of(worker: WorkerThread, thread: OperationThread) -> bool:
+            return thread.sid == worker.sid and thread.is_alive()
+
+        late_s = now_s() - MAX_SILENCE_S
+        return [worker.sid for worker in self._list_workers() if worker.began_s < late_s and is_hanging(worker)]
 
     def follow(self, duties: NodeDuties) -> None:
-        """End the moves and health checks that the records no longer call for, and forget former services' timeouts."""
-        for worker, job in self._threads.items():
-            worker.is_move_cancelled = job.request_id in duties.cancelled_moves
-        self._health.retain(duties.monitored_services)
-        for sid in self._silent.copy():
-            if not (duties.is_managed(sid) and duties.belongs_here(sid)):
-                self._silent.discard(sid)
+        """End the moves and health checks that the records no longer call for, and forget former services."""
+        workers = self._list_workers()
+        for worker in workers:
+            worker.is_move_cancelled = worker.job.request_id in duties.cancelled_moves
+        self.supervision.retain(duties, [worker.sid for worker in workers])
 
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""
         self._exits.forget_all()
-        self._health.retain(())
         self._outcomes = deque()  # the workers keep the old queue
-        threads = [*self._threads, *self.copy_threads.copy().values()]
-        for thread in threads:
-            thread.cancelled.set()
+        with self._cancelling:
+            threads = [it for it in (*self._threads, *self._tasks) if it.has_started]
+            threads += self.copy_threads.copy().values()
+            for thread, task in self._tasks.items():  # the start of an optional part may have outlasted its worker
+                if task.kind == "start" and not (task.is_done or thread.cancelled.is_set()):
+                    self.unfinished.setdefault(thread.sid, Start(thread.sid, task.job.config))
+            for thread in threads:
+                thread.cancelled.set()
+        for worker in self._threads:
+            worker.news.set()
+        self.supervision.forget_all()
         return threads
 
     def peek_outcomes(self) -> tuple[Outcome, ...]:
@@ -126,7 +155,7 @@ class Workers(LocalHost):
         return tuple(self._outcomes.copy())
 
     def collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
-        return *self._progress.report(self.list_jobs()), *drain(self._outcomes)  # a job's outcome must come last
+        return drain(self._outcomes)
 
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
@@ -134,11 +163,8 @@ class Workers(LocalHost):
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
-        self._progress.forget(job.sid)
-        operations = JobOperations(self, self._health, self._silent, job)
-        detection_s = 0.0
+        operations = JobOperations(self, self.supervision, job)
         try:
-            detection_s = find_detection_s(operations.add_own_checks())  # a stop ends those checks
             record = self.trace.for_job(job).write_request
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job, operations), record)
             if outcome.code == "unknown":  # the table's outcome of a failed cleanup
@@ -148,20 +174,30 @@ class Workers(LocalHost):
             outcome = undetermined_outcome(job)
         if operations.failure:  # later probes have found only its consequences
             self._problems[job.sid] = make_problem(operations.failure)
-        if outcome.code == "success" and job.state in {"started", "watch"}:
+        if outcome.code in {"success", "unknown"} and job.state in {"started", "watch"}:
             with suppress(OSError, RuntimeError):  # the regular checks remain
-                self._exits.watch(job.sid, operations.main_pids)
-                outcome = replace(outcome, is_self_reporting=operations.is_self_reporting and not outcome.busy)
+                self._exits.watch(job.sid, self.supervision.list_main_pids(job.sid))
+                outcome = replace(outcome, is_self_reporting=self.supervision.is_self_reporting(job.sid))
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
-        self._progress.forget(job.sid)
-        outcome = replace(outcome, problem=self._problems.pop(job.sid, None))
-        outcomes.append(replace(outcome, health=self._health.report(job.sid), detection_s=detection_s))
+        outcomes.append(replace(operations.finish(outcome), problem=self._problems.pop(job.sid, None)))
         self._wake()
 
-    def _give_notice(self, sid: str, states: Mapping[str, Health] = {}) -> None:
-        self._outcomes.append(Outcome("", sid, EXIT_NOTICE, health={**self._health.report(sid), **states}))
+    def _notice_exit(self, sid: str) -> None:
+        self.supervision.record_exit(sid)
+        self._give_notice(sid)
+
+    def _give_notice(self, sid: str, code: str = EXIT_NOTICE) -> None:
+        self._wake_worker(sid)
+        self._outcomes.append(Outcome("", sid, code, health=self.supervision.report(sid)))
         self._wake()
+
+    def _wake_worker(self, sid: str) -> bool:
+        """Wake the service's worker, and return whether it has one."""
+        workers = [worker for worker in self._threads if worker.sid == sid and worker.is_alive()]
+        for worker in workers:
+            worker.news.set()
+        return bool(workers)
 
     def _handlers(self, job: Job, operations: JobOperations) -> Handlers:
         handlers: Handlers = {
@@ -169,7 +205,7 @@ class Workers(LocalHost):
             AbortOperation: operations.unlock,
             RemoveLock: operations.unlock,
             Start: operations.start,
-            RestartMembers: operations.restart_parts,
+            RestartMembers: operations.start,
             Stop: operations.stop,
             Flush: operations.flush,
             CanMigrate: lambda _: describe_service(job.sid, job.config).can_migrate,
@@ -177,33 +213,68 @@ class Workers(LocalHost):
             RowFired: lambda _: None,
             EmitEvent: self._emit,
         }
-        return {kind: partial(self._answer, job, handler) for kind, handler in handlers.items()}
+        return {kind: partial(self._answer, job.sid, handler) for kind, handler in handlers.items()}
 
-    def _answer(self, job: Job, handler: Callable[[Any], object], request: Request[Any]) -> object:
+    def _answer(self, sid: str, handler: Callable[[Any], object], request: Request[Any]) -> object:
         """Answer a worker's request, unless the worker is cancelled before the answer is ready."""
         raise_if_cancelled()
-        sid = job.sid
-        if job.state == "watch" and isinstance(request, Stop | RestartMembers):  # these may wait for a hanging mount
-            self._give_notice(sid, {WHOLE: Health(STOPPING)} if isinstance(request, Stop) else {})
         if isinstance(request, Start | Stop | Migrate):
             self._exits.forget(sid)
         if isinstance(request, Start | Migrate):
             self.unfinished[sid] = request
         try:
-            return handler(request)
+            answer = handler(request)
+            return _await(answer) if isinstance(answer, Generator) else answer
         finally:
+            with self._cancelling:
+                raise_if_cancelled()
+                self.unfinished.pop(sid, None)
+
+    # ------------------------------------------------------------------------------------------ the tasks of parts
+
+    def _begin_task(self, task: PartTask) -> None:
+        """Run the task in the background, after the earlier ones of its part."""
+        with self._cancelling:
             raise_if_cancelled()
-            self.unfinished.pop(sid, None)
+            running = {thread: it for thread, it in self._tasks.items() if thread.is_alive()}
+            earlier = [thread for thread, it in running.items() if (thread.sid, it.part) == (task.job.sid, task.part)]
+            for thread in earlier:
+                if running[thread].kind == "monitor" and task.kind != "monitor":
+                    thread.cancelled.set()
+            thread = OperationThread(self.home, task.job.sid, partial(self._run_task, task, earlier))
+            with suppress(RuntimeError):
+                thread.start()
+            self._tasks = running | {thread: task}
+        if not thread.has_started:  # the node is short of threads, so the worker has to wait
+            self._run_task(task, earlier)
+
+    def _run_task(self, task: PartTask, earlier: Iterable[OperationThread]) -> None:
+        # A late monitor may remove the marks by which the processes of the next start are found.
+        for thread in earlier:
+            thread.join()
+        try:
+            with self._take_turn() if task.is_routine else nullcontext():
+                raise_if_cancelled()
+                task.run()
+        finally:
+            task.is_done = True
+        if not self._wake_worker(task.job.sid) and task.kind != "monitor":
+            self._give_notice(task.job.sid)
+
+    @contextmanager
+    def _take_turn(self) -> Iterator[None]:
+        with await_turn(self._queue):
+            has_turn = self._turns.acquire(timeout=TURN_WAIT_S)
+        try:
+            yield
+        finally:
+            if has_turn:
+                self._turns.release()
 
     # ------------------------------------------------------------------------------ the host of the operations
 
     def require_current(self, parts: Iterable[Part]) -> None:
         self._require_current(parts)
-
-    def take_turn(self, job: Job) -> AbstractContextManager[None]:
-        """Limit only the probes of checks. Their stops and starts may take long, and must not delay other checks."""
-        turn = self._check_turns if is_check(job) else nullcontext()
-        return await_turn(turn)
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
@@ -211,6 +282,28 @@ class Workers(LocalHost):
         self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": text}))
 
     def emit(self, event: EmitEvent) -> None:
-        self._progress.observe(event)
         self.trace.write_request(event, None)
         self._emit(event)
+
+
+def _await(waiting: Waiting[object]) -> object:
+    """Return the result of an operation that waits for tasks. Only a worker may call this."""
+    worker = threading.current_thread()
+    assert isinstance(worker, WorkerThread)
+    try:
+        while True:
+            worker.news.wait(next(waiting))
+            worker.news.clear()
+            raise_if_cancelled()
+    except StopIteration as end:
+        return end.value
+
+
+def _sum_timeouts_s(job: Job) -> float:
+    """Return for how long a plug-in may wait for its commands, which it may do without any check for a cancellation."""
+    total_s = job.timeout_s or 0.0
+    with suppress(ServiceError):
+        for part in list_parts(job.sid, job.config):
+            timeouts = {"stop_timeout_s": find_driver(part.sid).stop_timeout_s, **split_config(part.config)[1]}
+            total_s += sum(filter(is_duration, timeouts.values()))
+    return total_s

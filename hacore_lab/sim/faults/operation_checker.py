@@ -54,6 +54,7 @@ from hacore.core.protocol.requests import (
     WHOLE,
     CollectOutcomes,
     Committed,
+    Health,
     Job,
     Migrate,
     Probe,
@@ -522,7 +523,8 @@ class OperationChecker:
         services, node, sid, optional = self.sim.services, worker.node.name, job.sid, job.optional_members
         if job.state != "watch" or job.restart or sid in services.hidden:
             return
-        passing = [part for part in (*GROUP_PARTS, WHOLE) if not worker.root.health.find_failed_check(sid, part)]
+        checks = worker.root.supervision.health.report(sid)
+        passing = [part for part in (*GROUP_PARTS, WHOLE) if checks.get(part, Health("")).state != "unhealthy"]
         working = [part for part in services.running_parts(node, sid) if part in passing]
         required = {part for part in GROUP_PARTS if part.partition(":")[2] not in optional}
         if WHOLE in passing and required and required.issubset(working):

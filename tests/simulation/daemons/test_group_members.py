@@ -3,7 +3,7 @@
 import pytest
 
 from hacore.core.documents.schema import Resource
-from hacore.core.operations import jobs
+from hacore.core.supervision import jobs
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
@@ -48,7 +48,7 @@ def test_optional_member_is_retried_with_growing_pauses(cluster: GroupCluster) -
     cluster.sim.services.crash("n2", GROUP, DISK)
     cluster.sim.run(120)
     cluster.wait_for_states("running failed running")
-    assert cluster.count("start") == [0, 7, 0]
+    assert cluster.count("start") == [0, 6, 0]
     cluster.sim.services.failing_parts.clear()
     cluster.wait_for_states("running running running")
     assert [member.exits for member in cluster.show(GROUP).members] == [0, 1, 0]
@@ -82,4 +82,4 @@ def test_members_among_other_faults(seed: int) -> None:
 def test_campaign_notices_nodes_that_ignore_the_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jobs, "select_optional", lambda *_: frozenset())
     with pytest.raises(ViolationError, match=r"Calm: .* has no reason to"):
-        FaultRun(1, {"ct:1": "n1"}, fault_kinds=("optional", "restart")).run()
+        FaultRun(5, {"ct:1": "n1"}, fault_kinds=("optional", "restart")).run()

@@ -11,7 +11,8 @@ from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.services import ServiceStep
-from hacore.core.operations import footprints, jobs
+from hacore.core.operations import footprints
+from hacore.core.supervision import jobs
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster

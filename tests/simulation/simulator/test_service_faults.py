@@ -7,7 +7,7 @@ import pytest
 from hacore.core.protocol.requests import Outcome, Spawn
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, ANY, Symptom
-from hacore_lab.sim.request_handlers import PROBE_GIVE_UP_S
+from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
 from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced

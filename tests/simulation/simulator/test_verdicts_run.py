@@ -8,8 +8,8 @@ from importlib import import_module
 from types import CodeType
 
 from hacore.core.documents.schema import SETTINGS, Resource
-from hacore.core.operations.jobs import JobOperations
 from hacore.core.operations.searches import CopySearch
+from hacore.core.supervision.jobs import JobOperations
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.node_links import fencing_setting

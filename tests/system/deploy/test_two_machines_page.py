@@ -14,7 +14,7 @@ import pytest
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.support.waiting import wait_for
+from tests.support.waiting import wait_for, wait_until
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     HOWTO,
@@ -53,6 +53,7 @@ class Site:
         for name in PEERS:
             command = f"exec sh /srv/shared/service {name}"
             self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --wait 120")
+        wait_until(lambda: all((self.cluster.shared / f"{name}.starts").exists() for name in PEERS))
 
     def list_starts(self, service: str) -> list[str]:
         return (self.cluster.shared / f"{service}.starts").read_text().split()

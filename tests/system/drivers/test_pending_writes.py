@@ -15,8 +15,9 @@ import pytest
 from hacore.admin.api.machine_checks import can_abort_connections
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Processes
-from hacore.core.operations.jobs import JobOperations
 from hacore.core.protocol.requests import Job, Stop
+from hacore.core.supervision.jobs import JobOperations
+from hacore.core.supervision.parts import PartTask, Supervision
 from hacore.linux import netlink
 from hacore.linux.netlink import find_orphaned_connections
 from hacore.services import pending_writes
@@ -97,7 +98,9 @@ def test_connections_of_running_programs_are_left_alone() -> None:
 def test_last_answer_of_a_stopped_server_is_left_alone(tmp_path: Path) -> None:
     listener, _client, server = connect_and_cut()
     server.send(b"answer")
-    operations = JobOperations(LocalHost(tmp_path, "node1"), HealthTracker(print), set(), Job("", "proc:it", "", {}))
+    host, supervision = LocalHost(tmp_path, "node1"), Supervision(PartTask.run, HealthTracker(print))
+    host.started.write("proc:it", {})
+    operations = JobOperations(host, supervision, Job("", "proc:it", "", {}))
 
     def stop(*_: object) -> list[Processes]:
         listener.close()
@@ -105,7 +108,8 @@ def test_last_answer_of_a_stopped_server_is_left_alone(tmp_path: Path) -> None:
         return [Processes("")]
 
     with patch.object(ProcessDriver, "stop", stop):  # this process is the server
-        assert operations.stop(Stop("proc:it", {}, None))
+        assert list(operations.stop(Stop("proc:it", {}, None))) == []
+    assert not host.started.has("proc:it")
     assert [orphan.source_port for orphan in find_orphaned_connections()] == [PORT]
 
 

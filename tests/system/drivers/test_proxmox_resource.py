@@ -435,7 +435,7 @@ def test_configuration_stays_on_a_node_that_has_not_released_it(
     proxmox_cluster.write_members(offline=offline)
     service = open_service(sid, config, proxmox_cluster.directory, "pve2")
     with pytest.raises(ServiceError):
-        service.start()
+        ServiceCalls(proxmox_cluster.directory, "pve2").start(sid, config)
     for part in service.parts:
         driver = proxmox_cluster.resource(part.sid)
         with pytest.raises(ServiceError, match="pve1 has its configuration"):

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from itertools import product
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from hacore.core.documents.checks import is_ready
-from hacore.core.operations import jobs
 from hacore.core.operations.driver import Config, join_config, split_config
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
+from hacore.core.supervision import parts
 from hacore.linux.clock import now_s
-from hacore.node.reports import worker_progress
 from hacore.node.runtime import workers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import ServiceFinder
@@ -67,8 +67,12 @@ class Node:
 
     def run(self, state: str, config: Config = CONFIG, **more: Any) -> Outcome:
         self.spawn(state, config, **more)
-        wait_until(lambda: any(it.request_id for it in self.workers.peek_outcomes()))
-        return next(it for it in self.workers.collect_outcomes(CollectOutcomes()) if it.request_id)
+        return self.await_outcome()
+
+    def await_outcome(self) -> Outcome:
+        """Return the outcome of the job, without the notices."""
+        wait_until(lambda: any(outcome.request_id for outcome in self.workers.peek_outcomes()))
+        return next(outcome for outcome in self.workers.collect_outcomes(CollectOutcomes()) if outcome.request_id)
 
     def kill(self, config: Config = CONFIG) -> bool:
         return ServiceKiller(self.workers).kill(KillServices((Job("kill", SID, "request_stop", config),), now_s() + 60))
@@ -103,8 +107,11 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     agent.write_text(AGENT)
     agent.chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    monkeypatch.setattr(jobs, "PROBE_RETRY_DELAY_S", 0.01)
-    yield Node(tmp_path)
+    monkeypatch.setattr(parts, "RETRY_S", 0.01)
+    monkeypatch.setattr(parts, "start_pause_s", lambda *_: 0.5)
+    yield (node := Node(tmp_path))
+    for thread in node.workers.cancel():  # or else it would call the agent of the next test
+        thread.join()
     remove_empty_cgroups(tmp_path / "services")
 
 
@@ -176,6 +183,7 @@ def test_former_member_is_never_started_again(node: Node) -> None:
 
 
 def test_crash_loop_stops_the_whole_group(node: Node) -> None:
+    node.run("started")
     node.set_running("ip", "disk")
     assert (node.run("watch", crash_looping=True).code, node.running()) == ("failed", set())
 
@@ -261,7 +269,7 @@ def test_search_finds_a_member_that_a_start_has_not_reached_yet(node: Node) -> N
     node.spawn("started")
     answers = [node.search("ocf:db", CONFIG["db"]), node.search("group:other", make_group("db"))]
     (node.home / "hang-start-disk").unlink()
-    wait_until(lambda: bool(node.workers.peek_outcomes()))
+    node.await_outcome()
     assert answers == ["running", "running"]
 
 
@@ -287,16 +295,14 @@ def test_validate_all_and_check_level(node: Node) -> None:
     assert (node.home / "level").read_text() == "20\n"
 
 
-def test_slow_start_reports_the_members_that_it_waits_for(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker_progress, "SLOW_START_S", 0.0)
+def test_slow_start_reports_the_members_that_it_waits_for(node: Node) -> None:
     node.write("hang-start-disk", "")
     node.spawn("started")
-    wait_until(lambda: "start disk" in node.calls())
-    notices = node.workers.collect_outcomes(CollectOutcomes())
+    waiting = dict.fromkeys(("ocf:disk", "ocf:db"), Health("waiting"))
+    wait_until(lambda: waiting in [it.health for it in node.workers.collect_outcomes(CollectOutcomes())])
     (node.home / "hang-start-disk").unlink()
-    wait_until(lambda: bool(node.workers.peek_outcomes()))
-    assert [it.health for it in notices] == [dict.fromkeys(("ocf:disk", "ocf:db"), Health("waiting"))]
-    assert [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())] == [("success", {})]
+    outcome = node.await_outcome()
+    assert (outcome.code, outcome.health) == ("success", {})
 
 
 # ------------------------------------------------------------------------------------------------ optional members
@@ -312,11 +318,15 @@ def run_with_extra(node: Node, state: str, config: Config = WITH_EXTRA, **more: 
 
 def test_optional_member_fails_alone(node: Node) -> None:
     node.write("start-extra", 1)
-    assert run_with_extra(node, "started") == ("success", "failed")
-    assert node.calls() == "start ip, start extra, stop extra, start db"
+    with patch.object(parts, "start_pause_s", return_value=1000):
+        assert run_with_extra(node, "started") == ("success", "failed")
+    assert sorted(node.calls().split(", ")) == ["start db", "start extra", "start ip", "stop extra"]
+    assert (run_with_extra(node, "watch"), node.calls()) == (("success", "failed"), "")
     (node.home / "start-extra").unlink()
+    node.workers.supervision.forget(SID)  # ends the pause, as a new LRM does
     assert (run_with_extra(node, "watch"), node.calls()) == (("success", ""), "start extra")
     node.set_running("ip", "db")
+    node.workers.supervision.forget(SID)
     assert run_with_extra(node, "watch", crash_looping=True) == ("success", "")
     assert node.calls() == "stop extra, start extra"
 
@@ -325,7 +335,8 @@ def test_optional_member_that_cannot_be_stopped_blocks_only_a_move(node: Node) -
     run_with_extra(node, "started")
     node.set_running("ip", "db")
     node.write("stop-extra", 1)
-    assert (run_with_extra(node, "watch"), node.calls()) == (("success", "stuck"), "stop extra")
+    assert run_with_extra(node, "watch") == ("success", "stuck")
+    assert {*node.calls().split(", ")} == {"stop extra"}
     assert (run_with_extra(node, "relocate"), node.running()) == (("stuck", "stuck"), {"ip"})
 
 
@@ -350,3 +361,76 @@ def test_former_optional_member_is_never_started_again(node: Node) -> None:
         ("success", "failed"),
         "stop extra",
     )
+
+
+# --------------------------------------------------------------------------------- a sick part delays no other part
+
+DB_AND_EXPORTER = make_group("db", "extra")
+
+
+def test_database_is_restarted_although_its_optional_exporter_cannot_be_stopped(node: Node) -> None:
+    run_with_extra(node, "started", DB_AND_EXPORTER)
+    node.write("stop-extra", 1)
+    node.set_running("extra")
+    outcome = node.run("watch", DB_AND_EXPORTER, optional_members=("extra",))
+    assert (outcome.code, outcome.failed_member, node.running()) == ("success", "ocf:db", {"db", "extra"})
+    assert node.calls().startswith("stop extra")
+
+
+@pytest.mark.parametrize("action", ["start", "stop", "monitor"])
+def test_required_member_is_restarted_while_an_optional_one_hangs(node: Node, action: str) -> None:
+    run_with_extra(node, "started")
+    node.write(f"hang-{action}-extra", "")
+    node.set_running("ip", "db")
+    wait_until(lambda: run_with_extra(node, "watch")[0] == "success" and (action != "start" or "start" in node.calls()))
+    node.set_running("db")
+    outcome = node.run("watch", WITH_EXTRA, optional_members=("extra",))
+    assert (outcome.code, outcome.failed_member, node.running()) == ("success", "ocf:ip", {"ip", "db"})
+    assert outcome.health["ocf:extra"].state in {"failed", "stopping"}
+    (node.home / f"hang-{action}-extra").unlink()
+    wait_until(lambda: run_with_extra(node, "watch") == ("success", ""))
+    assert node.running() == {"ip", "extra", "db"}
+
+
+def test_move_waits_for_the_start_of_an_optional_member_that_has_outlasted_its_worker(node: Node) -> None:
+    node.write("hang-start-extra", "")
+    assert run_with_extra(node, "started") == ("success", "waiting")
+    node.spawn("relocate", WITH_EXTRA, optional_members=("extra",))
+    wait_until(lambda: node.running() == {"ip"})
+    (node.home / "hang-start-extra").unlink()
+    assert (node.await_outcome().code, node.calls()) == ("success", "stop db, stop extra, stop ip")
+    assert node.running() == set()
+
+
+def test_kill_is_not_verified_while_an_optional_member_starts_in_the_background(node: Node) -> None:
+    node.write("hang-start-extra", "")
+    run_with_extra(node, "started")
+    assert not node.kill(WITH_EXTRA), "an unknown agent may have passed its start on"
+    assert (node.running(), node.workers.list_jobs()) == (set(), [])
+
+
+@pytest.mark.parametrize("fault", ["monitor-ip", "hang-monitor-ip"])
+def test_member_with_an_unclear_monitor_hides_no_crash_of_another(node: Node, fault: str) -> None:
+    node.run("started")
+    node.write(fault, 5)
+    node.set_running("ip", "disk")
+    config = make_group(*NAMES, monitor_timeout_s=3)
+    outcome = node.run("watch", config)
+    assert (outcome.code, outcome.failed_member, node.calls()) == ("success", "ocf:db", "stop db, start db")
+    assert (node.run("relocate", config).code, node.running()) == ("success", set())
+
+
+def test_crash_is_found_while_the_worker_waits_for_the_monitor_of_another_member(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(parts, "MONITOR_AGAIN_S", 0.05)
+    monkeypatch.setattr(parts, "EXPIRY_S", 0.5)
+    config = make_group(*NAMES, monitor_timeout_s=1000)
+    node.run("started", config)
+    node.write("hang-monitor-ip", "")
+    node.spawn("watch", config)
+    wait_until(lambda: node.workers.supervision.report(SID).get("ocf:ip", Health("")).state == "unobserved")
+    node.set_running("ip", "disk")
+    outcome = node.await_outcome()
+    assert (outcome.failed_member, node.calls(), [*outcome.health]) == ("ocf:db", "stop db, start db", ["ocf:ip"])
+    (node.home / "hang-monitor-ip").unlink()

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from hacore.core.documents.schema import Resource
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Spawn
+from hacore.core.protocol.requests import Job, Outcome, Spawn
 from hacore.linux.procfs import read_file
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
@@ -30,7 +30,7 @@ def run_job(home: Path, state: str, config: Config = CONFIG) -> Outcome:
     workers = Workers("node1", home, Trace(home / "trace", "node1", "lrm"))
     workers.spawn(Spawn(Job("1", SID, state, config)))
     wait_until(lambda: not workers.list_jobs())
-    return next(outcome for outcome in workers.peek_outcomes() if outcome.code != EXIT_NOTICE)
+    return next(outcome for outcome in workers.peek_outcomes() if outcome.request_id)
 
 
 def start_and_crash(home: Path) -> None:

@@ -32,7 +32,7 @@ def run(node: Node, state: str, config: Any = CONFIG, sid: str = SID, **more: An
 
 
 def await_health(node: Node, part: str, state: str) -> None:
-    assert becomes_true(lambda: node.workers._health.report(SID)[part].state == state)
+    assert becomes_true(lambda: node.workers.supervision.report(SID)[part].state == state)
 
 
 def make_check(command: str, **more: Any) -> dict[str, Any]:

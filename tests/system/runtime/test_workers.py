@@ -11,11 +11,21 @@ from unittest.mock import patch
 import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
-from hacore.core.operations import jobs
 from hacore.core.operations.driver import split_config, with_timeouts_of
-from hacore.core.protocol.requests import EXIT_NOTICE, WHOLE, CollectOutcomes, EmitEvent, Health, Job, Outcome, Spawn
+from hacore.core.protocol.requests import (
+    EXIT_NOTICE,
+    PROGRESS_NOTICE,
+    WHOLE,
+    CollectOutcomes,
+    EmitEvent,
+    Health,
+    Job,
+    Outcome,
+    Spawn,
+)
+from hacore.core.supervision import parts
 from hacore.linux.process_search import find_process
-from hacore.node.reports import worker_progress
+from hacore.node.runtime import workers
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.services import footprint, local_host
@@ -104,7 +114,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode
         (agents / name).write_text(text.format(place=tmp_path))
         (agents / name).chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path / "ocf"))
-    monkeypatch.setattr(jobs, "PROBE_RETRY_DELAY_S", 0.01)
+    monkeypatch.setattr(parts, "RETRY_S", 0.01)
     node = WorkerNode(tmp_path)
     yield node
     node.workers.trace.close()
@@ -118,16 +128,14 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WorkerNode
         ("watch", (5, 0), "success", "monitor monitor"),  # a transient error
         ("watch", (5, 5, 7), "down", "monitor monitor monitor"),
         ("watch", (5, 5, 5), "unknown", "monitor monitor monitor"),
-        ("watch", (1,), "down", "monitor stop"),  # broken: stopped, so that it can be restarted
+        ("watch", (1,), "down", "monitor stop monitor"),  # broken: stopped, so that it can be restarted
         ("started", (7,), "success", "monitor validate-all start monitor"),
-        ("started", (1,), "success", "monitor stop validate-all start monitor"),
+        ("started", (1,), "success", "monitor stop monitor validate-all start monitor"),
         ("started", (7, 7), "success", "monitor validate-all start monitor"),
-        (
-            "started",
-            (5,),
-            "failed",
-            "monitor monitor monitor validate-all start monitor monitor monitor",
-        ),  # not installed here
+        ("started", (5,), "failed", "monitor monitor monitor validate-all start"),  # not installed here
+        ("started", (6,), "success", "monitor monitor monitor stop monitor validate-all start monitor"),
+        ("request_stop", (127,), "success", "monitor monitor monitor stop monitor"),
+        ("stopped", (127,), "unknown", "monitor monitor monitor"),
         ("relocate", (5,), "success", "monitor monitor monitor"),
         ("request_stop", (1,), "success", "monitor stop monitor"),
         ("request_stop", (7,), "success", "monitor"),
@@ -197,7 +205,7 @@ def test_service_that_is_no_longer_found_stays_if_its_stop_fails(node: WorkerNod
 
 def test_crash_is_followed_by_a_stop(node: WorkerNode) -> None:
     node.run_job("started", 7)
-    assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop"])
+    assert (node.run_job("watch", 7), node.agent_calls()) == ("down", ["monitor", "stop", "monitor"])
 
 
 def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
@@ -205,8 +213,9 @@ def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
     (node.directory / "monitor").write_text("7\n")
     node.workers.spawn(Spawn(Job("request_id", SID, "watch", CONFIG)))
     assert becomes_true(lambda: not node.workers.list_jobs())
+    failed = Health("failed", "test:it reports that it is not running")
     reports = [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())]
-    assert reports == [(EXIT_NOTICE, {WHOLE: Health("stopping")}), ("down", {})]
+    assert reports == [(PROGRESS_NOTICE, {WHOLE: failed}), ("down", {})]
 
 
 def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives(node: WorkerNode) -> None:
@@ -263,7 +272,7 @@ def test_monitor_that_hangs_shows_no_end_without_a_stop_by_the_same_worker(node:
 
 def test_failed_start_is_followed_by_a_stop(node: WorkerNode) -> None:
     (node.directory / "fail-start").write_text("1")
-    assert (node.run_job("started", 7), node.agent_calls()[-1]) == ("failed", "stop")
+    assert (node.run_job("started", 7), node.agent_calls()[-3:]) == ("failed", ["start", "stop", "monitor"])
     (node.directory / "fail-stop").write_text("1")
     assert (node.run_job("started", 7), node.has_failed_cleanup) == ("unknown", True)
     assert node.run_job("relocate", 7) == "stuck"
@@ -365,11 +374,12 @@ def test_service_is_not_started_if_its_configuration_cannot_be_recorded(node: Wo
 
 def test_message_names_the_record_if_its_configuration_cannot_be_used_any_more(node: WorkerNode) -> None:
     node.workers.started.write(ADDRESS, {"agent": "test:removed"})
-    assert node.run_address_job("request_stop", "192.0.2.7") == "unknown"
+    assert node.run_address_job("request_stop", "192.0.2.7") == "stuck"
     assert f"delete {node.workers.started.path(ADDRESS)}" in node.problems()[-1]
 
 
-def test_start_does_not_wait_for_checks(node: WorkerNode) -> None:
+def test_start_does_not_wait_for_checks(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workers, "TURN_WAIT_S", 1000.0)
     gate, agent = node.directory / "gate", node.directory / "ocf/resource.d/test/slow"
     agent.write_text(f"#!/bin/sh\necho >> {gate}\nflock {gate} true\n")
     agent.chmod(0o755)
@@ -383,6 +393,32 @@ def test_start_does_not_wait_for_checks(node: WorkerNode) -> None:
     assert becomes_true(lambda: len(node.workers.peek_outcomes()) == 2 * MAX_PROBES)
 
 
+@pytest.mark.parametrize("sid", ["proc:it", ADDRESS])
+def test_monitors_that_hang_delay_no_other_check(node: WorkerNode, sid: str) -> None:
+    gate, agent = node.directory / "gate", node.directory / "ocf/resource.d/test/slow"
+    agent.write_text(f"#!/bin/sh\necho >> {gate}\nflock {gate} true\n")
+    agent.chmod(0o755)
+    config = {"agent": "test:address"} if sid == ADDRESS else {"command": "exec sleep 1000"}
+    with gate.open("w") as closed:
+        fcntl.flock(closed, fcntl.LOCK_EX)
+        for number in range(2 * MAX_PROBES):
+            hanging = {"agent": "test:slow", "monitor_timeout_s": 1000}
+            node.workers.spawn(Spawn(Job(str(number), f"ocf:s{number}", "watch", hanging)))
+        assert becomes_true(lambda: len(gate.read_text()) >= MAX_PROBES)
+        node.workers.spawn(Spawn(Job("crashed", sid, "watch", config)))
+        assert becomes_true(lambda: [(it.sid, it.code) for it in node.workers.peek_outcomes()] == [(sid, "down")])
+    assert becomes_true(lambda: not node.workers.list_jobs())
+
+
+def test_agent_whose_start_and_monitor_fail_is_stopped_and_can_leave(node: WorkerNode) -> None:
+    """As an agent does that calls a missing program: after its start, each monitor exits with 127."""
+    agent = node.directory / "ocf/resource.d/test/it"
+    actions = "start) touch tried; exit 127;; monitor) [ -e tried ] && exit 127; exit 7;;"
+    agent.write_text(f"#!/bin/sh\ncd {node.directory}\necho $1 >> asked\ncase $1 in {actions} esac\n")
+    assert (node.run_job("started"), node.agent_calls()[-3:]) == ("failed", ["start", "stop", "monitor"])
+    assert (node.run_job("relocate"), node.agent_calls().count("stop")) == ("success", 1)
+
+
 def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNode) -> None:
     """One worker waits for its agent, and is seen doing so. The other is blocked in a system call."""
     record = node.workers.started.path(SID)
@@ -394,7 +430,7 @@ def test_only_a_worker_that_is_blocked_beyond_its_timeouts_hangs(node: WorkerNod
     for sid, name in ((SID, "test:it"), (ADDRESS, "test:address")):
         node.workers.spawn(Spawn(Job("1", sid, "new", {"agent": name, "stop_timeout_s": 1})))
     try:
-        with patch.object(worker_progress, "MAX_SILENCE_S", 1.0):
+        with patch.object(workers, "MAX_SILENCE_S", 1.0):
             assert becomes_true(lambda: node.workers.list_hanging() == [SID])
     finally:
         with record.open("r+b", buffering=0):
@@ -410,8 +446,8 @@ def test_failed_stop_for_a_move_is_reported_instead_of_its_consequence(node: Wor
     agent.write_text(agent.read_text().replace("&& echo 7 > monitor ", ""))  # it survives the stop
     for state in ("started", "relocate"):
         node.workers.spawn(Spawn(Job("request_id", "group:all", state, members)))
-        assert becomes_true(lambda: bool(node.workers.peek_outcomes()))
-        (outcome,) = node.workers.collect_outcomes(CollectOutcomes())
+        assert becomes_true(lambda: not node.workers.list_jobs())
+        outcome = node.workers.collect_outcomes(CollectOutcomes())[-1]
     assert (outcome.code, node.addresses()) == ("stuck", [])
     assert outcome.problem
     assert outcome.problem.reason.startswith(f"{SID}: ")

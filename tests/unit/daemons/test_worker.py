@@ -319,11 +319,11 @@ def test_pinned_service_can_be_stopped() -> None:
 
 @pytest.mark.parametrize("is_waiting", [False, True])
 def test_group_is_repaired_from_its_failed_or_waiting_member(is_waiting: bool) -> None:
-    found = Observation("broken", "" if is_waiting else "proc:db", True, next_member="proc:db" if is_waiting else "")
+    found = Observation("broken", "" if is_waiting else "proc:db", True)
     probes = iter([found, Observation("running")])
     worker = Worker("n1", Job("7", "proc:web", "watch", CONFIG, crash_looping=is_waiting))
     _, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
-    assert RestartMembers("proc:web", CONFIG, "proc:db") in asked
+    assert RestartMembers("proc:web", CONFIG, found.failed_member) in asked
 
 
 MOVE = {"target": "n2", "how": "migrate"}
@@ -366,19 +366,24 @@ def test_failed_optional_member_is_reported_but_completes_no_crash_loop() -> Non
     assert EmitEvent("member_failed", {"sid": "group:g", "member": "proc:log"}) in asked
 
 
+def test_member_that_fails_during_the_repair_of_another_is_reported() -> None:
+    outcome, _ = watch_group(Observation("broken", is_repairable=True), Observation("running", "proc:db"))
+    assert (outcome.code, outcome.failed_member) == ("success", "proc:db")
+
+
 def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
     outcome, _ = watch_group(Observation("running", side_effects=("mount:/srv",)))
     assert outcome.side_effects == ("mount:/srv",)
 
 
 def test_failed_repair_completes_a_crash_loop() -> None:
-    waiting = Observation("broken", is_repairable=True, next_member="proc:db")
+    waiting = Observation("broken", is_repairable=True)
     outcome, _ = watch_group(waiting, waiting, crash_looping=True)
     assert outcome.code == "failed"
 
 
 def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
-    waiting = Observation("broken", next_member="proc:db")
+    waiting = Observation("broken")
     worker = Worker("n1", Job("7", "group:g", "watch", CONFIG))
     outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and waiting)
     assert (outcome.code, [it for it in asked if isinstance(it, EmitEvent)]) == ("unknown", [])

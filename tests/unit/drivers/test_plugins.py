@@ -220,7 +220,7 @@ def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Instal
     install(f"{(HOWTO.parents[1] / 'examples/hacore-site/hacore_site.py').read_text()}\nPlugin = SiteDriver")
     host, config = LocalHost(tmp_path, "node1"), {"root": str(tmp_path), "port": 0}
     service = Service(host, "disk:a", config)
-    service.start()
+    service.start_alone(service.parts[0])
     kill_service(host, "disk:a", config)
     assert service.observe(Context()).state == "stopped"
     assert "cannot kill" in str(find_survivor(host, Job("1", "disk:a", "started", config)))

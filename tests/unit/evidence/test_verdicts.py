@@ -33,7 +33,7 @@ ALIVE, DEAD, CHILD, EMPTY = MainProcess(True), MainProcess(False), Processes("7 
 NO_ADDRESS, NO_MOUNT, UNKNOWN = HeldResource("", is_exact=True), HeldResource(""), Unknown("no answer")
 REMAINS = (ALIVE, CHILD, PendingStart(), HeldResource("mounted"), Leftover("a container"), PendingWrites("a disk"))
 EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN, Unmonitored())
-CONTEXTS = [Context(*values) for values in product((False, True), repeat=3)]
+CONTEXTS = [Context(*values) for values in product((False, True), repeat=2)]
 STANDBY = Context(was_started=False, lacks_prerequisites=True)
 
 
@@ -80,8 +80,6 @@ def test_examples_cover_the_basic_kinds_of_observations() -> None:
         ([RUNNING, NO_MOUNT], Context(), "running"),
         ([SILENT, EMPTY], Context(), "unknown"),
         ([SILENT, EMPTY], STANDBY, "unknown"),
-        ([SILENT, EMPTY], Context(was_just_stopped=True), "stopped"),
-        ([SILENT], Context(was_just_stopped=True), "unknown"),
         ([MISSING, EMPTY], Context(), "unknown"),
         ([MISSING, EMPTY], Context(was_started=False), "stopped"),
         ([ERROR, EMPTY], STANDBY, "stopped"),
@@ -126,13 +124,13 @@ def test_explanation_has_the_first_reason_of_each_verdict() -> None:
 
 def test_first_part_that_differs_decides_about_a_group() -> None:
     parts: dict[str, Observations] = {
-        "a": [RUNNING, Unmonitored()],
+        "a": [PendingStart()],
         "b": [MainProcess(False, 6), EMPTY],
         "c": [ALIVE, MainProcess(True, 7)],
     }
     group = judge_group([judge(*part) for part in parts.items()])
     assert (group.state, group.decisive.sid, group.running) == ("broken", "b", ("a", "c"))
-    assert (group.list_processless(), group.list_main_pids()) == (["a"], [7])
+    assert (group.list_starting(), [part.list_main_pids() for part in group.parts]) == (["a"], [[], [], [7]])
     assert judge_group(group.parts[:1]).state == "running"
 
 

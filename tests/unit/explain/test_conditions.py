@@ -96,7 +96,7 @@ def with_health(state: str) -> Example:
 
 
 def with_member(state: str, reason: str = "", **settings: list[str]) -> Example:
-    health = {"proc:b": {"state": state, "reason": reason, "is_detached": True}}
+    health = {"proc:b": {"state": state, "reason": reason, "is_optional": True}}
     return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, lrm={"health": {"1": health}})
 
 

@@ -365,7 +365,7 @@ def test_kill_of_a_started_service_waits_for_no_probe(node: FakeNode, job: Job) 
 def test_stop_is_verified_like_a_kill(node: Any) -> None:
     node.stop = lambda *_: RUNS
     with pytest.raises(ServiceError, match="its processes run"):
-        Service(node, JOB.sid, NEW).stop(None)
+        Service(node, JOB.sid, NEW).stop_part(Part(JOB.sid, NEW))
 
 
 @pytest.mark.parametrize(("requested_s", "timeout_s"), [(None, FakeNode.stop_timeout_s), (7, 7)])
@@ -373,7 +373,8 @@ def test_stop_has_the_requested_timeout_or_that_of_its_type(
     node: Any, requested_s: float | None, timeout_s: float
 ) -> None:
     node.stop = Mock(return_value=[Report("stopped")])
-    Service(node, JOB.sid, NEW).stop(requested_s)
+    service = Service(node, JOB.sid, NEW)
+    service.stop_part(service.parts[0], service.share_stop_timeout_s(requested_s)[JOB.sid])
     node.stop.assert_called_once_with(JOB.sid, NEW, timeout_s)
 
 
@@ -385,7 +386,7 @@ def test_service_that_has_ended_manages_no_side_effect(node: Any, is_killed: boo
     if is_killed:
         service.kill()
     else:
-        service.stop(None)
+        service.stop_part(part)
     assert node.side_effects.read(part).managed == ()
 
 

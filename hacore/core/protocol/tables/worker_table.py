@@ -73,7 +73,7 @@ BROKEN = Fact("BROKEN", FactSource.DEVICE, "The service has failed or exited her
 REPAIRABLE = Fact(
     "REPAIRABLE",
     FactSource.DEVICE,
-    "The service is a broken group whose first required member runs, and no change or pause forbids its repair.",
+    "Some members of a group must start or restart, others may run, and no change or pause forbids that repair.",
 )
 BUSY = Fact("BUSY", FactSource.DEVICE, "An operation outside hacore, such as a backup, has locked the service.")
 OPERATION_RUNS = Fact("OPERATION_RUNS", FactSource.DEVICE, "The operation that has locked the service still runs.")

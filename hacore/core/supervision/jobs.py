@@ -1,0 +1,372 @@
+"""Answer the requests of a worker (:mod:`hacore.core.daemons.worker`): probe, start, stop, move and unlock its service.
+
+The state of the service is a function of the states of its parts: see :meth:`JobOperations._conclude`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+from hacore.core.documents.checks import UNHEALTHY
+from hacore.core.documents.schema import select_optional
+from hacore.core.evidence.health import find_detection_s
+from hacore.core.evidence.side_effects import list_unexplained
+from hacore.core.evidence.verdicts import Context
+from hacore.core.operations.driver import (
+    Config,
+    Lockable,
+    Migratable,
+    MoveFailedError,
+    NodeTies,
+    Part,
+    Registered,
+    ServiceError,
+    StartRefusedError,
+    split_config,
+    with_timeouts_of,
+)
+from hacore.core.operations.host import ServiceHost
+from hacore.core.operations.service import Service, is_upgrading, require_end
+from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
+from hacore.core.protocol.requests import (
+    PACKAGE_UPGRADE,
+    WHOLE,
+    AbortOperation,
+    Busy,
+    Flush,
+    Job,
+    Migrate,
+    Observation,
+    Outcome,
+    Probe,
+    RemoveLock,
+    RestartMembers,
+    Start,
+    Stop,
+)
+from hacore.core.supervision.parts import Supervision, Supervisor, Waiting
+
+_RUNNING_JOBS = frozenset({"started", "watch"})
+_LEAVING_JOBS = frozenset({"request_stop", "relocate"})
+
+
+class JobOperations:
+    """The operations of one worker. Those that wait for the tasks of parts are generators: see :data:`Waiting`."""
+
+    def __init__(self, host: ServiceHost, supervision: Supervision, job: Job) -> None:
+        self._host, self._supervision, self._job, self._sid = host, supervision, job, job.sid
+        self._has_changed = False
+        """Whether this worker has started or stopped any part."""
+        self.failure: ServiceError | None = None
+        """Why the requested stop or move has failed."""
+
+    # ------------------------------------------------------------------------------------------------------- probe
+
+    def probe(self, _: Probe) -> Waiting[Observation]:
+        """Return the state of the service on this node. Raises :class:`ServiceError` if it is unknown."""
+        job = self._job
+        # An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after.
+        if busy := self._find_lock():
+            found = self._probe_locked(busy)
+        else:
+            found = yield from self._probe_unlocked()
+            busy = self._find_lock() if found.state != "running" else None
+        if busy:
+            self._supervision.forget(self._sid)  # the operation may stop and start any part
+            found = replace(found, busy=replace(busy, is_paused=found.state != "running"), failed_optional=())
+        found = replace(found, is_unflushed=self._host.unflushed.has(self._sid))
+        if not job.target:
+            return found
+        # The master may have decided the move before the side effect was published.
+        is_pinned = bool(list_unexplained(found.side_effects or (), job.holds, job.unrelated))
+        return self._add_local_data(replace(found, is_pinned=is_pinned))
+
+    def finish(self, outcome: Outcome) -> Outcome:
+        """Return the worker's outcome with the states of the parts. The job's other operations must have ended."""
+        supervisor = self._supervision.services.get(self._sid)
+        if supervisor is None:
+            return outcome
+        if supervisor.has_ended:
+            self._supervision.forget(self._sid)
+        # The checks have not begun while the start was pending.
+        detection_s = find_detection_s(supervisor.list_checks().values()) + supervisor.slowest_start_s
+        return replace(outcome, health=self._supervision.report(self._sid), detection_s=detection_s)
+
+    def add_holder(self, outcome: Outcome) -> Outcome:
+        """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
+        if outcome.code not in {"success", "failed", "down"} or self._host.started.read(self._sid) is not None:
+            return outcome
+        holder = next((it.holder for it in self._read_registrations() if it.holder), "")
+        # The master assigns the service to its holder, so that is a way off this node, too.
+        return replace(outcome, holder=holder) if holder and self.flush(Flush(self._sid)) else outcome
+
+    def _read_registrations(self) -> list[NodeTies]:
+        parts = self._open(self._job.config).select(Registered)
+        return [driver.read_registration(*part, self._job.released_by) for driver, part in parts]
+
+    def _find_lock(self) -> Busy | None:
+        if is_upgrading(self._host, self._job):
+            return Busy(PACKAGE_UPGRADE)
+        with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again
+            for driver, part in self._open(self._job.config).select(Lockable):
+                if busy := driver.find_lock(*part, self._job.released_by):
+                    return busy
+        return None
+
+    def _add_local_data(self, found: Observation) -> Observation:
+        for registration in self._read_registrations():
+            if registration.obstacle:
+                self._host.report_problem(self._sid, MoveFailedError(registration.obstacle))
+                return replace(found, has_local_data=True, is_pinned=True)
+            if registration.has_local_data:
+                return replace(found, has_local_data=True)
+        return found
+
+    def _probe_locked(self, busy: Busy) -> Observation:
+        """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""
+        if busy.is_paused:
+            return Observation("broken")
+        service = self._open(self._job.config)
+        found = service.observe(Context())
+        side_effects = service.update_side_effects(found.list_starting())
+        if found.state == "running":
+            return Observation("running", side_effects=side_effects)
+        has_ended = found.state == "stopped" and self._read_record() is None
+        return Observation("stopped" if has_ended else "broken", side_effects=side_effects)
+
+    def _probe_unlocked(self) -> Waiting[Observation]:
+        """Observe the service as it was started, and else as it is configured now; record what is found."""
+        job, recorded = self._job, self._read_record()
+        config = with_timeouts_of(job.config, recorded)
+        with self._explain_outdated(config):
+            supervisor = self._supervise(config)
+            yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
+            found = self._conclude(supervisor, is_recorded=recorded is not None, is_current=self._is_current(config))
+        if found.state != "stopped":
+            self._adopt(supervisor, config)
+        is_absent = all(part.last_seen.state == "stopped" for part in supervisor.parts)
+        if is_absent and job.config and not self._is_current(config) and self._find_state(job.config) == "running":
+            self._host.started.write(self._sid, split_config(job.config)[0])  # it was restarted by hand
+            supervisor.expire_answers()
+            return (yield from self._probe_unlocked())
+        starting = [part.sid for part in supervisor.parts if part.state == "starting"]
+        changing = [part.sid for part in supervisor.parts if part.state in {"launching", "stopping"}]
+        return replace(found, side_effects=supervisor.service.update_side_effects(starting, changing))
+
+    def _conclude(self, supervisor: Supervisor, *, is_recorded: bool, is_current: bool) -> Observation:
+        """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown.
+
+        ``is_current``: whether the service has its current configuration. Otherwise a failure restarts all of it,
+        because a former part may belong to another service.
+        """
+        if supervisor.has_ended and (held := supervisor.service.observe_declared()):
+            supervisor.record_answers(held)
+        if supervisor.has_ended:
+            return Observation("broken" if is_recorded else "stopped")
+        exits, supervisor.exits = supervisor.exits, []
+        optional = () if self._job.follows_upgrade else tuple(part.sid for part in exits if part.is_optional)
+        failed = supervisor.find_failed()
+        culprit = failed or next((part for part in exits if not part.is_optional), None)
+        is_partly_up = any(part.is_up for part in supervisor.parts)
+        broken = Observation("broken", culprit.name if culprit and is_partly_up else "", failed_optional=optional)
+        whole = supervisor.health.get(WHOLE)
+        if whole and whole.state == UNHEALTHY and supervisor.service.is_group and not failed:
+            supervisor.report_problem(ServiceError(f"{self._sid}: health check failed: {whole.reason}"))
+            return broken
+        can_repair = self._job.state in _RUNNING_JOBS and not self._has_changed
+        if failed:
+            is_repairable = can_repair and is_current and supervisor.is_any_spared(failed)
+            return replace(broken, failed_member=failed.name, is_repairable=True) if is_repairable else broken
+        if can_repair and supervisor.is_any_spared() and supervisor.is_change_due():
+            return replace(broken, is_repairable=True)
+        if self._needs_stop(supervisor) or all(part.has_ended for part in supervisor.required):
+            return broken
+        return replace(broken, state="running")
+
+    def _needs_stop(self, supervisor: Supervisor) -> bool:
+        """Whether a required part is unknown, and a stop may end that. Raises :class:`ServiceError` if it may not."""
+        unknown = [part for part in supervisor.required if part.state == "unknown"]
+        if self._has_changed and all(part.is_recorded for part in unknown):
+            return False  # the outcome must show the repair of the other parts
+        for part in unknown:
+            # A part that hacore has started is left running. Any other is stopped before its start, so that one node
+            # with a faulty agent does not keep the service down.
+            jobs = _LEAVING_JOBS if part.is_recorded else {*_LEAVING_JOBS, "started"}
+            if self._job.state not in jobs or not (part.is_recorded or part.has_agent_answered):
+                raise ServiceError(part.last_seen.explain())
+        return bool(unknown)
+
+    def _adopt(self, supervisor: Supervisor, config: Config) -> None:
+        """Record a service and its parts as started if they were found here, unless the disk has these records."""
+        started, settings = self._host.started, split_config(config)[0]
+        is_saved = False
+        with suppress(ServiceError):
+            is_saved = started.read(self._sid) == settings and started.is_saved(self._sid)
+        found = [part for part in supervisor.parts if part.state in {"running", "starting"} or part.name == WHOLE]
+        if adopted := [part for part in found if not (is_saved and part.is_recorded)]:
+            self._try(lambda: supervisor.service.adopt([part.part for part in adopted]))
+        if not is_saved:
+            self._try(lambda: started.write(self._sid, settings))
+        for part in adopted:
+            part.is_recorded = True
+
+    # ----------------------------------------------------------------------------------------------------- changes
+
+    def start(self, request: Start) -> Waiting[None]:
+        """Start the service, or for :class:`RestartMembers` repair it. A failure shows in the next probe."""
+        self._has_changed = True
+        is_repair = isinstance(request, RestartMembers)
+        config = with_timeouts_of(request.config, self._read_record() if is_repair else None)
+        try:
+            supervisor = self._supervise(config)
+            if supervisor.service.is_group and not is_repair:
+                self._record_group(config)
+        except ServiceError as problem:
+            self._host.report_problem(self._sid, problem)
+            return
+        ports = self._host.list_server_ports() if is_repair and self._job.shared_storage else None
+        service = supervisor.service
+        yield from supervisor.change(service.stop_part, partial(self._start_part, service, ports))
+
+    def _record_group(self, config: Config) -> None:
+        try:
+            self._host.started.write(self._sid, split_config(config)[0])
+        except ServiceError:
+            self._host.started.remove(self._sid)
+            raise
+
+    def _start_part(self, service: Service, server_ports: Collection[int] | None, part: Part) -> None:
+        """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
+        try:
+            # Its former address or unit may belong to another service.
+            if _select_settings(part) not in map(_select_settings, self._open(self._job.config).parts):
+                raise ServiceError(f"{part.sid}: its change waits for `hacore restart {self._sid}`")
+            if server_ports is not None:
+                require_end(part.sid, self._host.observe_storage(self._sid, server_ports, skips_flush=True))
+        except ServiceError as problem:
+            raise StartRefusedError(str(problem)) from problem
+        service.start_part(part, self._job.released_by)
+
+    def stop(self, request: Stop) -> Waiting[bool]:
+        """Stop the service, and return whether all of it has ended, and the barrier for its writes is passed."""
+        self._has_changed = True
+        config = with_timeouts_of(request.config, self._read_record())
+        ports = self._host.list_server_ports()
+        try:
+            with self._explain_outdated(config):
+                service = self._open(config)
+                service.add_running_parts(request.config)
+                yield from self._stop_parts(service, request.timeout_s)
+            # The instance of a changed configuration may have been started by hand.
+            if request.config not in ({}, config) and self._find_state(request.config) in {"running", "broken"}:
+                yield from self._stop_parts(self._open(request.config), request.timeout_s)
+            if request.is_for_restart:
+                pass_restart_barrier(self._host, self._job, config, ports)
+            else:
+                pass_full_barrier(self._host, self._job, ports)
+        except ServiceError as problem:
+            self._report(problem, is_requested=self._job.state in _LEAVING_JOBS)
+            return False
+        self._host.started.remove(self._sid)
+        return True
+
+    def _stop_parts(self, service: Service, timeout_s: float | None) -> Waiting[None]:
+        yield from self._supervision.supervise(service, self._job).stop(timeout_s)
+
+    def flush(self, _: Flush) -> bool:
+        """See :class:`Flush`."""
+        is_due = self._host.unflushed.has(self._sid)
+        return not is_due or self._try(lambda: pass_full_barrier(self._host, self._job), is_requested=True)
+
+    def _find_state(self, config: Config) -> str:
+        """Return the state of the service with a configuration that hacore has not started."""
+        with suppress(ServiceError):
+            return self._open(config).observe(Context()).state
+        return "unknown"
+
+    def unlock(self, request: AbortOperation | RemoveLock) -> bool:
+        """End the operation that has locked the service, or remove its lock. Returns whether that succeeded."""
+
+        def unlock() -> None:
+            for driver, part in self._open(request.config).select(Lockable):
+                driver.unlock(*part, isinstance(request, AbortOperation))
+
+        return self._try(unlock)
+
+    def migrate(self, request: Migrate) -> bool:
+        """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
+        config = with_timeouts_of(request.config, self._read_record())
+        if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
+            return False
+        if not self.flush(Flush(self._sid)):  # an earlier instance may have left writes
+            return False
+        self._supervision.forget(self._sid)  # the answers of its monitor do not outlast a migration
+        try:
+            has_moved = driver.migrate(self._sid, config, request.target)
+        except MoveFailedError as problem:
+            self._report(problem, is_requested=True)
+            return False
+        if has_moved:
+            self._host.started.remove(self._sid)
+        return has_moved
+
+    # ----------------------------------------------------------------------------------------------------- helpers
+
+    def _open(self, config: Config) -> Service:
+        service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
+        service.optional = select_optional(service.part_ids, self._job.optional_members)
+        return service
+
+    def _supervise(self, config: Config) -> Supervisor:
+        supervisor = self._supervision.supervise(self._open(config), self._job)
+        supervisor.new_parts = ()
+        if not self._is_current(config):
+            with suppress(ServiceError):
+                supervisor.new_parts = {*self._open(self._job.config).part_ids}.difference(supervisor.service.part_ids)
+        return supervisor
+
+    def _is_current(self, config: Config) -> bool:
+        return config == self._job.config or split_config(config)[0] == split_config(self._job.config)[0]
+
+    def _read_record(self) -> Config | None:
+        """Return the recorded configuration. An unreadable record counts as a start with the current one."""
+        try:
+            return self._host.started.read(self._sid)
+        except ServiceError as problem:
+            self._host.report_problem(self._sid, problem)
+            return split_config(self._job.config)[0]
+
+    @contextmanager
+    def _explain_outdated(self, used: Config) -> Iterator[None]:
+        """Add the way out to errors that no change of the current configuration can fix."""
+        try:
+            yield
+        except ServiceError as problem:
+            if self._is_current(used):
+                raise
+            raise ServiceError(
+                f"{problem}; this is the configuration it was started with. If it does not run any more, "
+                f"delete {self._host.started.locate(self._sid)}"
+            ) from problem
+
+    def _try(self, operation: Callable[[], None], *, is_requested: bool = False) -> bool:
+        """Run an operation, report its failure, and return whether it succeeded."""
+        try:
+            operation()
+        except ServiceError as problem:
+            self._report(problem, is_requested=is_requested)
+            return False
+        return True
+
+    def _report(self, problem: ServiceError, *, is_requested: bool) -> None:
+        if is_requested:
+            self.failure = problem
+        self._host.report_problem(self._sid, problem)
+
+
+def _select_settings(part: Part) -> tuple[str, Config]:
+    """Return the id of the part, and those of its settings that take effect at a start."""
+    return part.sid, split_config(part.config)[0]

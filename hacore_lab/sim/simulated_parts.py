@@ -1,0 +1,156 @@
+"""Run the monitors, starts, stops and health checks of a simulated LRM's parts, each with its own duration."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from math import inf
+
+from hacore.core.documents.checks import CheckResult
+from hacore.core.evidence.health import HealthTracker, Monitor
+from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose, RowFired
+from hacore.core.protocol.table import Table
+from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision
+from hacore_lab.sim.cluster_state import list_parts
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
+from hacore_lab.sim.simulator_control import SimulatorControl
+from hacore_lab.table_stepper import use_table_stepper
+
+HANG_DELAY_S = 12.0
+"""The additional time it takes to start, stop or move a service that hangs."""
+PROBE_GIVE_UP_S = MONITOR_TRIES * (AGENT_TIMEOUT_S + RETRY_S)
+"""The time after which a worker gives up on a monitor that keeps timing out."""
+LONGEST_S = {"start": 0.4, "stop": 1.5}
+"""How long the start and the stop of a whole service may take."""
+PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
+
+
+def draw_duration_s(sim: SimulatorControl, sid: str, min_s: float, max_s: float) -> float:
+    """Return how long an operation on the service takes."""
+    hangs_s = HANG_DELAY_S if sid in sim.services.hanging else 0.0
+    return sim.rng.uniform(min_s + hangs_s, max_s + hangs_s)
+
+
+class SimulatedSupervision(Supervision):
+    """Takes the place of the threads of one LRM."""
+
+    def __init__(self, sim: SimulatorControl, lrm: SimProcess, tables: Mapping[str, Table] | None) -> None:
+        super().__init__(
+            self._begin_task, HealthTracker(self._begin_check), partial(self.give_notice, code=PROGRESS_NOTICE)
+        )
+        self._sim, self._lrm, self._node, self.tables = sim, lrm, lrm.node, tables
+        self.tasks: dict[int, PartTask] = {}
+        """Those that have not ended, by their number among the node's operations."""
+
+    def adapt(self, part: PartMachine) -> PartMachine:
+        return use_table_stepper(part)
+
+    def record_row(self, fired: RowFired) -> None:
+        if fired.target != fired.state:
+            self._sim.log(self._lrm, fired.row)
+
+    def forget_all(self) -> None:
+        self.tasks.clear()
+        super().forget_all()
+
+    # ------------------------------------------------------------------------------------------------------- tasks
+
+    def _begin_task(self, task: PartTask) -> None:
+        sid = task.job.sid
+        for number, earlier in [*self.tasks.items()]:
+            if (earlier.job.sid, earlier.part, earlier.kind) == (sid, task.part, "monitor"):
+                earlier.is_done = True
+                del self.tasks[number]
+        is_brief = task.kind == "monitor" or (task.kind == "stop" and sid not in self._node.running)
+        if is_brief and not (self.tasks or self._find_delay_s(task)):
+            self._run(task)
+            return
+        number = self._sim.next_number()
+        self.tasks[number] = task
+        if task.kind != "monitor":
+            self._node.operations.add(number)
+        duration_s = 0.0 if is_brief else draw_duration_s(self._sim, sid, 0.01, LONGEST_S[task.kind])
+        self._sim.schedule(duration_s / len(list_parts(sid)), partial(self._finish, number, task, 0.0))
+
+    def _find_delay_s(self, task: PartTask) -> float:
+        """Return for how long a fault holds the task. Monitors need no disk, but starts and stops are recorded."""
+        sid, services = task.job.sid, self._sim.services
+        if (sid if task.kind == "monitor" else STATE_DISK) in self._node.hanging:
+            return inf
+        if task.kind == "monitor" and sid in services.unresponsive:
+            return AGENT_TIMEOUT_S
+        return services.faults.find_delay_s(self._node.name, sid, task.part, task.kind)
+
+    def _finish(self, number: int, task: PartTask, waited_s: float) -> None:
+        """End the task unless it must wait. A start or stop outlasts its LRM, until the next LRM kills it."""
+        if not (number in self._node.operations or (task.kind == "monitor" and number in self.tasks)):
+            return
+        earlier = (it for other, it in self.tasks.items() if other < number)
+        is_queued = any((it.job.sid, it.part) == (task.job.sid, task.part) for it in earlier)
+        if is_queued or waited_s < self._find_delay_s(task):
+            if self._lrm.alive:
+                round_s = self._sim.timing.round_s
+                self._sim.schedule(round_s, partial(self._finish, number, task, waited_s + round_s))
+            else:
+                self._node.operations.discard(number)
+            return
+        self._node.operations.discard(number)
+        self.tasks.pop(number, None)
+        self._run(task)
+        if not self._wake_worker(task.job.sid) and task.kind != "monitor":
+            self.give_notice(task.job.sid)
+
+    def _run(self, task: PartTask) -> None:
+        sid, node = task.job.sid, self._node
+        if task.kind != "monitor" and task.job.purpose is not Purpose.SHUTDOWN:
+            self._sim.checker.on_service_action(node, sid, task.kind)
+        was_running = sid in node.running
+        task.run()
+        if task.kind == "start" and sid in node.running:
+            node.copies.discard(sid)  # it is the legitimate instance now
+            if not was_running:
+                self._sim.log(self._lrm, f"STARTS {sid}")
+            self._sim.checker.on_service_running(node, sid)
+
+    def _wake_worker(self, sid: str) -> bool:
+        workers = [worker for worker in self._node.workers if worker.machine.job.sid == sid]
+        for worker in workers:
+            if worker.resume:
+                self._sim.schedule(self._sim.rng.uniform(0, 0.05), worker.resume)
+        return bool(workers)
+
+    # ----------------------------------------------------------------------------------------------------- notices
+
+    def give_notice(self, sid: str, code: str = EXIT_NOTICE) -> None:
+        """Tell the LRM that the service may have ended, or that its health has changed."""
+        if self._lrm.alive:
+            self._wake_worker(sid)
+            self._lrm.outcomes.append(Outcome("", sid, code, health=self.report(sid)))
+            self._sim.wake(self._lrm)
+
+    def list_hanging(self) -> list[str]:
+        """Return STATE_DISK if that hangs, and the services whose worker waits for a task that never ends."""
+        endless = [task for task in self.tasks.values() if self._find_delay_s(task) == inf]
+        working = {worker.machine.job.sid for worker in self._node.workers} if endless else set()
+        awaited = {task.job.sid for task in endless if self._is_awaited(task)}
+        return sorted((awaited & working) | (self._node.hanging & {STATE_DISK}))
+
+    def _is_awaited(self, task: PartTask) -> bool:
+        supervisor = self.services.get(task.job.sid)
+        return supervisor is None or supervisor.is_ending or task.part not in supervisor.service.optional
+
+    # ----------------------------------------------------------------------------------------------- health checks
+
+    def _begin_check(self, monitor: Monitor) -> None:
+        has_passed = self._sim.services.answers(self._node.name, monitor.sid, monitor.part)
+        duration_s = 0.01 if has_passed else monitor.counter.check.timeout_s
+        self._sim.schedule(duration_s, partial(self._end_check, monitor, PASSED if has_passed else TIMED_OUT))
+
+    def _end_check(self, monitor: Monitor, result: CheckResult) -> None:
+        if not self._lrm.alive or self.health.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
+            return
+        now_s = self._sim.read_clock(self._node)
+        if not self._lrm.paused and monitor.record(result, now_s):
+            self.give_notice(monitor.sid)
+        self._sim.schedule(monitor.counter.interval_s(now_s), partial(self._begin_check, monitor))

@@ -1,0 +1,194 @@
+"""A model of the part table: one service on one node, with two required parts and an optional one between them.
+
+The cluster model takes a service as one thing, and relies on its worker for one claim: a service that is reported as
+ended has ended. This model shows that the part table keeps the claim.
+
+Starts and stops take time, fail, and outlast the worker's request. A monitor may err or report a failure at any time,
+and may miss a part that has a record. The LRM may forget all states at any time, as a new process does. Assumed are
+only that a monitor finds a part that was started by hand, that a stop which succeeds has ended its part, and that a
+part has one task at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from hacore.core.protocol.properties import ENDED_ONLY_IF_ALL_PARTS, PARTS_KEEP_ORDER
+from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables import part_table as protocol
+from model_check.language.expr import any_of, every, implies, ite, some
+from model_check.language.model import BOOL, TRUE, Context, Domain, Enum, Expr, Field, Model
+from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, add_rows, unknown_if
+
+PART = Domain("Part", 3)
+OPTIONAL = 1
+"""The position of the optional part."""
+EVENT = Enum("event", ("none", "running", "starting", "absent", "broken", "unclear", "done", "failed", "refused"))
+
+FIELDS = (
+    Field("request", Enum("request", ("none", "run", "end")), (), "none", "The request on which the worker waits."),
+    Field("runs", BOOL, (PART,), False, "Something of the part runs."),
+    Field("record", BOOL, (PART,), False, "The part has a start record."),
+    Field("task", Enum("task", ("none", "start", "stop")), (PART,), "none", "The action that is in progress."),
+    Field("event", EVENT, (PART,), "none", "The result of a task, until the part's next step."),
+    Field("wrong_order", BOOL, (), False, "An action has begun without a request, or too early."),
+)
+
+
+def build_part_model(table: Table = protocol.PART) -> Model:
+    """Build the model, with its properties as invariants."""
+    state = Field("part", Enum("part", tuple(table.by_state)), (PART,), table.initial, "The state in the table.")
+    model = Model("parts", (*FIELDS, state))
+    add_rows(model, _build_semantics(), table)
+    _add_environment(model)
+    c = model.state()
+    is_reported_ended = _is_idle(c) & every(PART, lambda p: _has_ended(c, p))
+    model.invariants = {
+        ENDED_ONLY_IF_ALL_PARTS.name: implies(is_reported_ended, ~some(PART, lambda p: _may_run(c, p))),
+        PARTS_KEEP_ORDER.name: ~c.wrong_order,
+    }
+    return model
+
+
+def _has_ended(c: Context, p: Expr) -> Expr:
+    has_ended: Expr = c.part[p].isin(*sorted(protocol.ENDED_STATES))
+    return has_ended
+
+
+def _may_run(c: Context, p: Expr) -> Expr:
+    may_run: Expr = c.runs[p] | (c.task[p] == "start")
+    return may_run
+
+
+def _precedes(first: Expr, second: Expr) -> Expr:
+    return any_of((first == one) & (second == other) for other in range(PART.size) for one in range(other))
+
+
+def _any_later(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
+    return some(PART, lambda q: _precedes(p, q) & holds(q))
+
+
+def _any_earlier_required(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
+    return some(PART, lambda q: _precedes(q, p) & (q != OPTIONAL) & holds(q))
+
+
+def _is_up(c: Context, p: Expr) -> Expr:
+    is_up: Expr = (c.part[p] == "running") | ((c.part[p] == "unknown") & c.record[p])
+    return is_up
+
+
+def _is_order_broken(c: Context, p: Expr) -> Expr:
+    """Whether a later part runs that must have ended before this one starts or stops."""
+    return _any_later(p, lambda q: _may_run(c, q) & ((c.request == "end") | ((p != OPTIONAL) & (q != OPTIONAL))))
+
+
+def _build_semantics() -> TableSemantics:
+    def event(*names: str) -> Callable[..., Expr]:
+        return lambda c, p: c.event[p].isin(*names)
+
+    def have_later_ended(c: Context, p: Expr) -> ThreeValued:
+        have_all = ~_any_later(p, lambda q: ~_has_ended(c, q))
+        have_required = (p == OPTIONAL) | ~_any_later(p, lambda q: (q != OPTIONAL) & ~_has_ended(c, q))
+        return ThreeValued(have_all | ((c.request == "run") & have_required), have_all)
+
+    def start(c: Context, p: Expr) -> None:
+        c.when(c.task[p] == "none")
+        c.task[p] = "start"
+        lacks_earlier = _any_earlier_required(p, lambda q: ~c.record[q])
+        c.wrong_order = (c.request != "run") | lacks_earlier | _is_order_broken(c, p)
+
+    def stop(c: Context, p: Expr) -> None:
+        c.when(c.task[p] == "none")
+        c.task[p] = "stop"
+        c.wrong_order = (c.request == "none") | _is_order_broken(c, p)
+
+    def take_event(c: Context, target: str, p: Expr) -> str:
+        c.event[p] = "none"
+        return target
+
+    return TableSemantics(
+        table="part",
+        state_field="part",
+        params={"p": PART},
+        facts={
+            protocol.SEEN_RUNNING: event("running", "starting"),
+            protocol.SEEN_STARTING: event("starting"),
+            protocol.SEEN_ABSENT: event("absent"),
+            protocol.SEEN_BROKEN: event("broken"),
+            protocol.NO_ANSWER: event("unclear"),
+            protocol.MONITOR_FAILING: lambda c, p: UNKNOWN,
+            protocol.UNHEALTHY: lambda c, p: unknown_if(c.record[p]),
+            protocol.RECORDED: lambda c, p: c.record[p],
+            protocol.ACTION_DONE: event("done"),
+            protocol.ACTION_FAILED: event("failed", "refused"),
+            protocol.START_REFUSED: event("refused"),
+            protocol.RUN_REQUESTED: lambda c, p: c.request == "run",
+            protocol.END_REQUESTED: lambda c, p: c.request == "end",
+            protocol.EARLIER_READY: lambda c, p: unknown_if(~_any_earlier_required(p, lambda q: ~_is_up(c, q))),
+            protocol.EARLIER_DOWN: lambda c, p: _any_earlier_required(
+                p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))
+            ),
+            protocol.LATER_ENDED: have_later_ended,
+            protocol.PAUSED: lambda c, p: UNKNOWN,
+        },
+        effects={protocol.START_PART: [ActionOutcome("", start)], protocol.STOP_PART: [ActionOutcome("", stop)]},
+        on_enter=take_event,
+    )
+
+
+def _add_environment(model: Model) -> None:
+    def monitor_answers(answer: str, c: Context, p: Expr) -> None:
+        is_possible = {"running": c.runs[p], "starting": c.runs[p], "absent": ~c.runs[p] | c.record[p]}
+        c.when(c.task[p] == "none", _is_idle(c), is_possible.get(answer, TRUE))
+        c.event[p] = answer
+
+    def task_ends(task: str, result: str, runs: bool | None, c: Context, p: Expr) -> None:
+        c.when(c.task[p] == task, _is_idle(c))
+        c.task[p] = "none"
+        c.event[p] = ite(c.part[p].isin("launching", "stopping"), result, c.event[p])
+        if result != "refused":
+            c.record[p] = (task, result) != ("stop", "done")
+        if runs is not None:
+            c.runs[p] = runs
+
+    def part_crashes(c: Context, p: Expr) -> None:
+        c.runs[p] = False
+
+    def lrm_forgets(c: Context) -> None:
+        c.part[:], c.event[:] = (lambda _: "unknown"), (lambda _: "none")
+
+    def worker_requests(request: str, c: Context) -> None:
+        c.when(_is_idle(c))
+        c.request = request
+
+    def part_is_adopted(answer: str, c: Context, p: Expr) -> None:
+        c.when(c.request == "none", c.task[p] == "none", _is_idle(c))
+        c.runs[p], c.record[p], c.event[p] = True, True, answer
+
+    def operator_deletes_record(c: Context, p: Expr) -> None:
+        c.when(c.request == "none", ~c.runs[p], c.task[p] == "none", _is_idle(c))
+        c.record[p], c.event[p] = False, "absent"
+
+    for answer in ("running", "starting", "absent", "broken", "unclear"):
+        model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer), {"p": PART})
+    for task, result, runs in (
+        ("start", "done", True),
+        ("start", "failed", True),
+        ("start", "refused", None),
+        ("stop", "done", False),
+        ("stop", "failed", None),
+    ):
+        model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs), {"p": PART})
+    for request in ("none", "run", "end"):
+        model.add_action(f"world.request_{request}", partial(worker_requests, request), {})
+    for answer in ("running", "starting"):
+        model.add_action(f"world.found_{answer}", partial(part_is_adopted, answer), {"p": PART})
+    model.add_action("world.operator_deletes_record", operator_deletes_record, {"p": PART})
+    model.add_action("world.part_crashes", part_crashes, {"p": PART})
+    model.add_action("world.lrm_forgets", lrm_forgets, {})
+
+
+def _is_idle(c: Context) -> Expr:
+    """Whether no result waits for a step. The worker takes one result at a time, so the others are still to come."""
+    return every(PART, lambda p: c.event[p] == "none")

@@ -1,0 +1,40 @@
+"""The part table keeps its properties, and needs each of its precautions."""
+
+import pytest
+
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.table import ALWAYS
+from hacore.core.protocol.tables import part_table as protocol
+from model_check.checks.safety import explore_model, explore_parts
+from model_check.models.parts import build_part_model
+from model_check.report.outcome import Verdict
+
+PART, ENDED, ORDER = protocol.PART, "EndedOnlyIfAllParts", "PartsKeepOrder"
+pytestmark = pytest.mark.thorough
+
+
+def test_properties_hold_and_every_row_fires() -> None:
+    check = explore_parts(TABLES)
+    assert check.verdict is Verdict.PASSED
+    assert {row for row, count in check.fired.items() if count} >= PART.by_id.keys()
+
+
+@pytest.mark.parametrize(
+    ("row", "change", "broken"),
+    [
+        ("part.running.absent", {"guard": protocol.SEEN_ABSENT}, ENDED),
+        ("part.unknown.absent", {"guard": ~protocol.RECORDED}, ENDED),
+        ("part.launching.refused", {"guard": protocol.ACTION_FAILED}, ENDED),
+        ("part.stopping.failed", {"target": "stopped"}, ENDED),
+        ("part.stuck.absent", {"guard": protocol.SEEN_ABSENT}, ENDED),
+        ("part.running.stop", {"guard": protocol.END_REQUESTED}, ORDER),
+        ("part.failed.stop", {"guard": protocol.LATER_ENDED}, ORDER),
+        ("part.stopped.start", {"guard": protocol.RUN_REQUESTED & protocol.LATER_ENDED}, ORDER),
+        ("part.stopped.start", {"guard": protocol.RUN_REQUESTED & protocol.EARLIER_READY}, ORDER),
+        ("part.stopping.wait", {"guard": ALWAYS, "target": "stopped"}, ENDED),
+    ],
+)
+def test_each_precaution_is_needed(row: str, change: dict[str, object], broken: str) -> None:
+    model = build_part_model(PART.replace_rows({row: PART.copy_row(row, **change)}))
+    model.invariants = {broken: model.invariants[broken]}
+    assert [found.property for found in explore_model(model, "explore", "parts", "", {}).violations] == [broken]
