@@ -28,7 +28,7 @@ from hacore.node.trace.format import DEFAULTS, FIELDS_WITH_DEFAULTS
 
 ANSWER_KINDS = {
     kind.__name__: kind
-    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable)
+    for kind in (Accepted, Committed, Conflict, Message, Observation, Refused, Snapshot, Unavailable, Votes)
 }
 """Kinds of answers that are written with the kind's name."""
 ROUNDING_S = 2e-6
@@ -50,7 +50,6 @@ _ANSWER_TYPES: dict[str, Any] = {
     "CollectLeaseRequests": tuple[LeaseMessage, ...],
     "CollectOutcomes": tuple[Outcome, ...],
     "CollectPowerOutcomes": tuple[PowerOutcome, ...],
-    "CountVotes": Votes | None,
     "DescribeServices": dict[str, ServiceFacts],
     "FindResetReasons": tuple[str, ...],
     "FindServices": tuple[Outcome, ...],

@@ -426,8 +426,8 @@ class ClusterView:
         """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
         members = members_of(self.snapshot)
         votes = self.votes or Votes(len(members), dict.fromkeys(members, 1))
-        if cost := explain_quorum_cost(self.snapshot, self.manager, votes, node):
-            return f"do not fence or reset {node}, because {cost}"
+        if explain_quorum_cost(self.snapshot, self.manager, votes, node):
+            return f"do not fence or reset {node}, because the store's quorum needs it"
         return f"{purpose}, run `hacore fencing off {node}`"
 
     def is_online(self, node: str) -> bool:

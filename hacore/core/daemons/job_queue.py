@@ -165,7 +165,8 @@ class CrashCounter:
         if has_crashed or outcome.started:
             self._since_s[sid] = now_s
         if has_crashed:
-            cause = outcome.problem.reason if outcome.problem else f"{outcome.failed_member or sid} has exited"
+            part = outcome.failed_member or sid
+            cause = outcome.problem.reason if outcome.problem else f"{part} has exited"
             loop = remedies.add_crash(loop, cause, run_s, self._get_limit(sid, duties))
             loop = changed(loop, is_down=not runs)
         elif outcome.started or (runs and loop.is_down):

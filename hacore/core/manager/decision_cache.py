@@ -192,7 +192,7 @@ class DecisionCache(DocumentCache):
         usage = dynamic if settings.scheduler == "dynamic" else None
         busy, unowned = self._find_busy(snapshot, status), self.find_unowned(snapshot, status)
         # Whole documents are compared, so that a filter may use any setting.
-        failures, crashing = status.node_failures(), status.list_crashing()
+        failures, crashing = status.failures, status.list_crashing()
         reports = (checks, busy, unowned, failures, crashing)
         basis = (rules, settings, resources, static, budget, usage, recent_failures, online, draining, reports)
         cached_basis, placement = self._placement

@@ -158,6 +158,13 @@ def test_crash_after_a_stable_run_is_restarted_at_once() -> None:
     assert not cluster.find_warning(WarningCode.CRASH_LOOP, APP)
 
 
+def test_crash_loop_tries_all_nodes_before_a_preferred_one_again() -> None:
+    cluster = QuorateCluster(APP, home=NodeAffinity([APP], {"n1": 2, "n2": 1}))
+    cluster.begin_crash_loop(APP, "n1")
+    cluster.sim.services.faults.crash_loops["n2", APP, ANY] = 2.0
+    cluster.wait_until(90, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+
+
 def test_crash_loop_slows_down_without_the_store() -> None:
     cluster = QuorateCluster()
     cluster.begin_crash_loop(APP)

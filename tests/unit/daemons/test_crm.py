@@ -17,12 +17,14 @@ from hacore.core.documents.schema import (
     STATUS,
     CheckReport,
     Commands,
+    CrashLoop,
     FenceDevice,
     NodeFailure,
     Resource,
     ServiceRecord,
     Settings,
     Status,
+    dump,
 )
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager.round import Decision
@@ -519,3 +521,34 @@ def test_service_with_an_invalid_configuration_keeps_its_record(crm: CrmBench) -
     crm.read(at_s=101)
     crm.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES)
     assert crm.store[STATUS].value["services"][WEB]["state"] == "started"
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("hangs/n2", {WEB: False}), ("defects/n2", {"lrm": ""}), (RESOURCES, {WEB: Resource("n2", fence_if_stuck=True)})],
+)
+def test_only_the_master_counts_votes_and_only_if_it_may_need_them(key: str, value: object) -> None:
+    crm, votes = CrmBench(), requests.Votes(3, {"n1": 1})
+    crm.answers[requests.CountVotes] = votes
+    crm.enter("master")
+    assert crm.observe(101, *NODES).votes is None
+    crm.put(key, value)
+    assert crm.observe(102, *NODES).votes == votes
+    crm.enter("standby")
+    assert crm.observe(103, *NODES).votes is None
+
+
+@pytest.mark.parametrize(
+    ("subject", "status", "lasts"),
+    [
+        (WEB, Status(crash_loops={WEB: CrashLoop(2, is_looping=True)}), True),
+        (WEB, Status(crash_loops={WEB: CrashLoop(1)}, spared={"n3": "shared"}), False),
+        ("fault hang", Status(spared={"n3": "shared"}), True),
+        ("fault hang", Status(), False),
+    ],
+)
+def test_failure_is_not_forgotten_while_its_cause_lasts_elsewhere(subject: str, status: Status, lasts: bool) -> None:
+    crm = CrmBench()
+    crm.put(STATUS, {**dump(status), "failures": {"n2": {subject: 1}}})
+    crm.observe(101, *NODES)
+    assert bool(crm.observe(102 + TIMING.failure_memory_s, *NODES).forgotten_failures) != lasts

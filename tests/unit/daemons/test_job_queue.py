@@ -688,3 +688,12 @@ def test_check_without_a_worker_is_due_again_at_once() -> None:
     lrm.spawn()
     lrm.queue.forget_chosen()
     assert lrm.next_sid() == "proc:a"
+
+
+def test_upkeep_pauses_in_a_crash_loop() -> None:
+    node = QueueHarness(a=make_record("n1", "started"))
+    node.run("proc:a", "success")
+    node.crash_loops["proc:a"] = CrashLoop(9)
+    for waited_s, is_due in ((MONITOR_S, False), (Timing().max_start_pause_s, True)):
+        node.queue.select_upkeep(node.duties, node.now_s + waited_s)
+        assert bool(node.queue.upkeep_job) == is_due

@@ -29,7 +29,7 @@ from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from hacore.core.protocol.requests import Document, Health, ServiceDescription, Snapshot
+from hacore.core.protocol.requests import Document, Health, ServiceDescription, Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, apply_decision, only_event
@@ -481,3 +481,12 @@ def test_node_is_not_fenced_before_its_mark_is_written() -> None:
     cluster = make_cluster("expired")
     cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
     assert (cluster.decide().writes[STATUS]["nodes"]["n1"], cluster.decide().node_to_fence) == ("fence", "")
+
+
+@pytest.mark.parametrize(("votes", "holds"), [(None, True), (Votes(1, {"n1": 1}), False)])
+def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(votes: Votes | None, holds: bool) -> None:
+    cluster = ClusterState(resources={WEB: Resource("n1", fence_if_stuck=True)})
+    cluster.observations = replace(cluster.observations, votes=votes)
+    state = begin_round(cluster)
+    state.status.services[WEB] = ServiceRecord("request_stop", "n1", "7")
+    assert FACTS[service_table.FENCE_IF_STUCK](ServiceStep(state, WEB)) == holds

@@ -316,7 +316,7 @@ class Placement:
         draining: frozenset[str] = frozenset(),
         busy: Mapping[str, Busy] | None = None,
         unowned: Mapping[str, Unowned] | None = None,
-        failures: frozenset[NodeFailure] = frozenset(),
+        failures: Mapping[str, Mapping[str, int]] | None = None,
         crashing: frozenset[str] = frozenset(),
         version: int = 0,
     ) -> None:
@@ -333,8 +333,8 @@ class Placement:
         self.unowned = unowned or {}
         """By service: the side effects that keep it on its node."""
         self.recent_failures = recent_failures
-        self.failures = failures
-        """All failures that the master remembers, including those after which services may return."""
+        self.failures = failures or {}
+        """See ``Status.failures``. They include those after which services may return."""
         self.crashing = crashing
         """The services in a crash loop. A start that succeeds does not show that such a service works."""
         self.version = self._first_version = version
@@ -534,10 +534,16 @@ class Placement:
         pioneers = {*self.rules.companions(sid)}.difference([sid], self.rules.needed_by.get(sid, ()))
         return {
             node
-            for node, other in self.failures
-            if other in pioneers and NodeFailure(node, sid) not in self.failures
+            for node, counts in self.failures.items()
+            for other in pioneers.intersection(counts)
+            if sid not in counts
             if self.resource(other).state == "started" and not (self.is_running(other) and node in self.nodes_of(other))
         }
+
+    def keep_least_failed(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes on which the service has failed least often."""
+        counts = {node: self.failures.get(node, {}).get(sid, 0) for node in nodes}
+        return frozenset(node for node in nodes if counts[node] == min(counts.values()))
 
     def excluded_nodes(self, sid: str) -> set[str]:
         """The nodes on which the service has :meth:`blockers`."""

@@ -60,7 +60,8 @@ def choose_node(
             untried = frozenset(node for node in untried if NodeFailure(node, sid) not in placement.recent_failures)
             if not untried and current not in companions:
                 return most_frequent(companions, candidates)
-        candidates = untried
+        # Each start in a crash loop clears the failed nodes, so the service would alternate between the two best ones.
+        candidates = placement.keep_least_failed(sid, untried) if sid in placement.crashing else untried
     candidates = _keep_equipped(strategy, sid, current, candidates, placement)
     if strategy == "stay":
         avoided = placement.avoided_nodes(sid)
