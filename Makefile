@@ -3,7 +3,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -67,8 +67,14 @@ lint: setup ## Check style, formatting and imports; count the lines that are not
 types: setup ## Check types
 	@$(BIN)/mypy --num-workers 2
 
-tests: setup ## Run the quick tests; test-thorough also checks the traces of their simulations
-	@$(PYTEST) -n 2 --ignore tests/system -m "not thorough and $(SHORT) and not timed" --no-trace-check
+QUICK := -n 2 -m "not thorough and $(SHORT) and not timed" --no-trace-check
+MODEL_TESTS := tests/simulation tests/model_check
+
+tests: setup ## Run the quick tests of single parts
+	@$(PYTEST) $(QUICK) $(addprefix --ignore ,tests/system $(MODEL_TESTS))
+
+test-models: setup ## Run the quick simulations and model checks; test-thorough also checks their traces
+	@$(PYTEST) $(QUICK) $(MODEL_TESTS)
 
 test-failover: setup ## Fail over once, with real processes
 	@$(PYTEST) tests/test_failover.py

@@ -78,6 +78,11 @@ def test_only_slow_tests_wait_for_the_weekly_job() -> None:
     assert [(file, marks) for file, marks in lost if {"slow", "vm"}.isdisjoint(marks)] == []
 
 
+def test_each_change_runs_all_quick_tests() -> None:
+    lost = find_lost_tests(list_selections(*JOBS["change"]))
+    assert [file for file, marks in lost if not (marks or file.is_relative_to("tests/system"))] == []
+
+
 @pytest.mark.parametrize("stage", ["test-thorough", "test-system", "long-models", "long-system", "test-vm"])
 def test_job_without_a_stage_loses_tests(stage: str) -> None:
     others = [other for stages in JOBS.values() for other in stages if other != stage]
