@@ -166,7 +166,7 @@ class WarningCode(StrEnum):
     MEMBER_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """An optional member of the group has failed, and is retried on its node. The others keep running."""
     MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """An optional member cannot be stopped or monitored, which would block a move of the group."""
+    """A member cannot be monitored; or it cannot be stopped, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """It is [unknown](operating.md#when-a-service-is-shown-as-running) whether the service still runs."""
     STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
