@@ -66,6 +66,7 @@ SETTING_VALUES: Mapping[str, Sequence[Any]] = {
     "max_workers": (2, 8),
     "max_light_workers": (2, 64),
     "light_types": ("", "proc,ct,vm"),
+    "exempt_mounts": ("", "/mnt/iso"),
 }
 """The values to draw from, for each setting that is neither a flag nor a choice."""
 NODE_SIZES_GIB = (6, 8, 12, 16)
