@@ -290,11 +290,10 @@ DueJobs(s, n) ==
          -> {Job(s, "migrate", r.target)}
     [] OTHER -> {}
 
-Spawn(n, s) ==  \* lrm.active.job, lrm.active.spawn
+Spawn(n, batch) ==  \* lrm.active.job, lrm.active.spawn: for one service, or for several after one read
   /\ MaySpawn(n)
-  /\ record[s].home = n
-  /\ ~HasWorker(n, s)
-  /\ \E job \in DueJobs(s, n) : SetNode(n, [node[n] EXCEPT !.jobs = @ \cup {job}])
+  /\ \A s \in batch : record[s].home = n /\ ~HasWorker(n, s) /\ DueJobs(s, n) # {}
+  /\ SetNode(n, [node[n] EXCEPT !.jobs = @ \cup UNION {DueJobs(s, n) : s \in batch}])
 
 Perform(n, job) ==
   CASE job.kind = "start" -> runs' = [runs EXCEPT ![job.service] = @ \cup {n}]  \* worker.begin.start
@@ -318,10 +317,10 @@ IsAnswerDue(n, s) ==  \* The LRM starts to guard a new service whether it runs o
 
 Outcome(n, s) == IF record[s].state = "migrate" /\ n \in runs[s] THEN "failure" ELSE "success"
 
-Report(n, s) ==  \* lrm.active.report, lrm.active.publish
+Report(n, batch) ==  \* lrm.active.report, lrm.active.publish
   /\ MayPublish(n)
-  /\ IsAnswerDue(n, s)
-  /\ record' = [record EXCEPT ![s].answer = Outcome(n, s)]
+  /\ \A s \in batch : IsAnswerDue(n, s)
+  /\ record' = [s \in Service |-> IF s \in batch THEN [record[s] EXCEPT !.answer = Outcome(n, s)] ELSE record[s]]
   /\ UNCHANGED <<node, runs, lock, mode, master, plan, stable>>
 
 (* Then it renews its lock, unless it may exit for an update (Part II).                 *)
@@ -330,7 +329,7 @@ IsFrozenForExit(r) == r.state = "freeze" /\ r.acked
 IsReleasable(n) == \A s \in Service : n \in Places(s) => IsDown(record[s]) \/ IsFrozenForExit(record[s])
 MayExit(n) == IsGuarded(n) /\ node[n].release_requested /\ node[n].jobs = {} /\ IsReleasable(n)
 
-Serve(n) == PublishActive(n) \/ \E s \in Service : Spawn(n, s) \/ Report(n, s)
+Serve(n) == PublishActive(n) \/ \E batch \in (SUBSET Service) \ {{}} : Spawn(n, batch) \/ Report(n, batch)
 
 RenewLock(n, peers) ==  \* lrm.active.done to lrm.active.renew_lock: after its other work
   /\ InPhase(n, "active.working")

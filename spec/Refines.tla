@@ -25,7 +25,7 @@ Phase(n) ==
     [] OTHER -> IF ShownAs[lrm[n]] = "active" THEN "active.working" ELSE ShownAs[lrm[n]]
 
 Pending(n, s, jobs) ==  \* chosen, or given to a worker that has not started
-  \/ lrm[n] = "active.spawning" /\ job_service[n] = s /\ job_kind[n] \in jobs
+  \/ lrm[n] = "active.spawning" /\ job_pending[n][s] /\ job_kind[n][s] \in jobs
   \/ worker[n][s] = "begin" /\ worker_job[n][s] \in jobs
 Target(s) == {target[s]} \ {None}
 Jobs(n) ==  \* without those that find nothing to do

@@ -45,6 +45,7 @@ EVENTS = {
     "outside_move": "a service that is registered with one node, such as a guest, is moved without hacore",
     "node_edited": "a worker finds that its service is configured on another node, except during a live move",
     "error_jobs": "an LRM answers the request of a service in state error",
+    "batches": "an LRM chooses the jobs of several services after one read, and spawns their workers with one row",
     "lrm_idle": "an LRM without services releases its lock",
     "master_idle": "a master with nothing to manage releases the manager lock",
     "power_fencing": "a master powers off a marked node, and verifies that it is off",
@@ -204,6 +205,14 @@ QUICK_CONFIGS = (
         "A service is configured while it is already running; an idle LRM releases its lock. One node fails.",
         "lrm_idle suspect time_passes crash already_running",
         faulty_nodes=1,
+    ),
+    _config(
+        "batch",
+        "One node with two services, whose jobs are also chosen together. The node is cut off or presumed lost.",
+        "batches suspect time_passes",
+        nodes=1,
+        services=2,
+        reaches=("batch",),
     ),
     _config(
         "steady",
@@ -574,6 +583,7 @@ SINGLE_FAILOVER_CONFIG = _config(
 REFINEMENT_CONFIGS = (
     SINGLE_FAILOVER_CONFIG,
     _config("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
+    _config("batch", "One node starts two services together.", "batches", nodes=1, services=2, reaches=("batch",)),
 )
 """TLC checks each step of these against the specification in spec/HACluster.tla."""
 LONG_REFINEMENT_CONFIGS = (

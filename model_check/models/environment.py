@@ -11,7 +11,7 @@ from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions, faults_allowed
 from model_check.models.leases import Leases
-from model_check.models.lrm import JOB_KIND_BY_STATE, end_workers, invalidate_lock_reads
+from model_check.models.lrm import JOB_KIND_BY_STATE, end_workers, forget_jobs, invalidate_lock_reads
 from model_check.models.master_plans import relies_on_lock
 from model_check.models.worker import end_worker
 
@@ -99,9 +99,7 @@ class Environment:
         c.lock_unchanged[n] = False
         c.mode_to_publish[n] = "same"
         c.release_published[n] = False
-        c.job_service[n] = None
-        c.job_kind[n] = "start"
-        c.job_current[n] = False
+        forget_jobs(c, n)
         c.nothing_left[n] = False
         self.leases.forget(c, n)
 
@@ -140,7 +138,12 @@ class Environment:
             c.power_off[m, :] = "none"
             c.lock_untouched[m, :] = False
 
+        def batch_changes(c: Context, n: Expr, s: Expr) -> None:
+            c.passed_over[n, s] = ~c.passed_over[n, s]
+
         self.model.add_action("world.lrm_starts", lrm_starts, node)
+        if self.config.has("untracked"):
+            self.model.add_action("world.batch_changes", batch_changes, {**node, "s": self.dims.service})
         if self.config.has("lrm_dies"):
             self.model.add_action("world.lrm_dies", lrm_dies, node)
             self.model.add_action("world.stray_command_starts", stray_starts, {**node, "s": self.dims.service})
@@ -206,7 +209,7 @@ class Environment:
             c.when(c.node_of[s] == n, ~c.holder[s].is_none(), c.state[s].isin(*JOB_KIND_BY_STATE))
             c.when(c.published_outcome[s].isin("success", "failed", "down"))
             c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
-            c.when(c.job_service[n] != s)
+            c.when(~c.job_pending[n, s])
             c.holder_published[s] = True
             c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
 

@@ -172,15 +172,10 @@ def _lrm_fields(dims: Dimensions, lrm: Type) -> list[Field]:
 def _job_fields(dims: Dimensions, worker: Type) -> list[Field]:
     node, both = (dims.node,), (dims.node, dims.service)
     return [
-        Field(
-            "job_service",
-            Ref(dims.service, none=True),
-            node,
-            None,
-            "The service for which the LRM starts a worker next.",
-        ),
-        Field("job_kind", Enum("job", JOBS), node, "start", "What that worker will do."),
-        Field("job_current", BOOL, node, False, "That job's request id is still the one in the service's record."),
+        Field("job_pending", BOOL, both, False, "The LRM has chosen a job for the service, and has not spawned it."),
+        Field("job_kind", Enum("job", JOBS), both, "start", "What the worker of that job will do."),
+        Field("job_current", BOOL, both, False, "That job's request id is still the one in the service's record."),
+        Field("passed_over", BOOL, both, False, "The LRM's next batch leaves the service out, as for lack of workers."),
         Field("worker", worker, both, "none", "The state of the service's worker on this node."),
         Field("worker_job", Enum("job", JOBS), both, "start", "What the worker does."),
         Field("worker_current", BOOL, both, False, "The worker's request id is still the one in the service's record."),

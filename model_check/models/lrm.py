@@ -9,7 +9,20 @@ from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.core.protocol.tables import lrm_table as protocol
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
-from model_check.language.model import FALSE, TIMER_OFF, TRUE, Context, Domain, Expr, any_of, every, is_ahead, ite, some
+from model_check.language.model import (
+    FALSE,
+    TIMER_OFF,
+    TRUE,
+    Context,
+    Domain,
+    Expr,
+    any_of,
+    every,
+    is_ahead,
+    ite,
+    lift,
+    some,
+)
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import RELEASE_MODES, Dimensions
@@ -99,6 +112,12 @@ def end_workers(c: Context, n: Expr) -> None:
     c.worker[n, :] = "none"
     c.worker_job[n, :] = "start"
     c.worker_current[n, :] = False
+
+
+def forget_jobs(c: Context, n: Expr) -> None:
+    c.job_pending[n, :] = False
+    c.job_kind[n, :] = "start"
+    c.job_current[n, :] = False
 
 
 class LrmSemantics:
@@ -261,6 +280,8 @@ class LrmSemantics:
                     self._choose_job(c, n, s, kind)
 
                 yield kind, {"s": self.dims.service}, choose
+            if self.config.has("batches"):
+                yield "batch", {}, self._choose_batch
 
         def halts(_: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
             def choose(c: Context, n: Expr, s: Expr) -> None:
@@ -284,11 +305,37 @@ class LrmSemantics:
 
     def _choose_job(self, c: Context, n: Expr, s: Expr, kind: str, *, requested: bool = True) -> None:
         """A job that the master has not requested has a request id of its own."""
-        c.job_service[n] = s
-        c.job_kind[n] = kind
-        c.job_current[n] = requested
+        c.job_pending[n, :] = lambda t: t == s
+        c.job_kind[n, :] = lambda t: ite(t == s, lift(kind, c.job_kind[n, t].type), "start")
+        c.job_current[n, :] = lambda t: (t == s) if requested else FALSE
         if self.leases.is_enabled:
             c.kept[n, s] = ~c.holder_published[s] if kind in {"start", "watch"} else FALSE
+
+    def _choose_batch(self, c: Context, n: Expr) -> None:
+        """Choose several jobs after one read. In the proof, ``passed_over`` makes them any subset of the due jobs.
+
+        The real LRM spawns them in turn, and the model in one step. That loses no run: a worker may pause before its
+        first step, and a batch that is interrupted equals a smaller one.
+        """
+
+        def is_chosen(s: Expr) -> Expr:
+            return self.job_ready(c, n, s) & ~c.passed_over[n, s]
+
+        def find_kind(s: Expr) -> Expr:
+            found = lift("start", c.job_kind[n, s].type)
+            for kind in JOB_KINDS:
+                found = ite(self._requests_job(c, n, s, kind) & ~c.passed_over[n, s], kind, found)
+            return found
+
+        def is_kept(s: Expr) -> Expr:
+            return ite(is_chosen(s), find_kind(s).isin("start", "watch") & ~c.holder_published[s], c.kept[n, s])
+
+        c.when(some(self.dims.service, is_chosen))
+        c.job_pending[n, :] = is_chosen
+        c.job_kind[n, :] = find_kind
+        c.job_current[n, :] = is_chosen
+        if self.leases.is_enabled:
+            c.kept[n, :] = is_kept
 
     def _mode_setter(self, mode: str) -> Effect:
         def set_mode(c: Context, n: Expr) -> None:
@@ -495,17 +542,16 @@ class LrmSemantics:
 
     def _spawn(self, c: Context, n: Expr) -> None:
         def is_job(s: Expr) -> Expr:
-            return c.job_service[n] == s
+            is_pending: Expr = c.job_pending[n, s]
+            return is_pending
 
         c.when(some(self.dims.service, is_job))
         c.worker[n, :] = lambda s: ite(is_job(s), "begin", c.worker[n, s])
-        c.worker_job[n, :] = lambda s: ite(is_job(s), c.job_kind[n], c.worker_job[n, s])
-        c.worker_current[n, :] = lambda s: ite(is_job(s), c.job_current[n], c.worker_current[n, s])
+        c.worker_job[n, :] = lambda s: ite(is_job(s), c.job_kind[n, s], c.worker_job[n, s])
+        c.worker_current[n, :] = lambda s: ite(is_job(s), c.job_current[n, s], c.worker_current[n, s])
         c.stopped_for_shutdown[n, :] = lambda s: c.stopped_for_shutdown[n, s] & ~is_job(s)
         c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & ~is_job(s)
-        c.job_service[n] = None
-        c.job_kind[n] = "start"
-        c.job_current[n] = False
+        forget_jobs(c, n)
 
 
 def published_mode(c: Context, n: Expr) -> Expr:

@@ -258,7 +258,7 @@ class MasterPlans:
             c.holder_published[s] = False
         c.worker_current[:, s] = False
         c.outcome[:, s] = "none"
-        c.job_current[:] = lambda n: c.job_current[n] & ~(c.job_service[n] == s)
+        c.job_current[:, s] = False
 
     def _free_lock(self, c: Context, m: Expr) -> None:
         c.lock[c.plan_node[m]] = "free"

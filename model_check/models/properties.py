@@ -74,8 +74,7 @@ def one_master(c: Context, dims: Dimensions) -> Expr:
 def frozen_untouched(c: Context, dims: Dimensions) -> Expr:
     def touched(n: Expr, s: Expr) -> Expr:
         asked = (c.worker[n, s] != "none") & c.worker_current[n, s]
-        about = (c.job_service[n] == s) & c.job_current[n]
-        return asked | about | halts_without_shutdown(c, n, s)
+        return asked | c.job_current[n, s] | halts_without_shutdown(c, n, s)
 
     return every(
         dims.service,
@@ -199,6 +198,17 @@ def is_overtaken(c: Context, dims: Dimensions) -> Expr:
     return some(dims.manager, writes) & some(dims.manager, is_deposed)
 
 
+def has_batch_of_starts(c: Context, dims: Dimensions) -> Expr:
+    def is_chosen(n: Expr, s: Expr) -> Expr:
+        chosen: Expr = c.job_pending[n, s] & (c.job_kind[n, s] == "start") & ~c.runs[n, s]
+        return chosen
+
+    def has_another(n: Expr, s: Expr) -> Expr:
+        return some(dims.service, lambda t: (t != s) & is_chosen(n, t))
+
+    return some(dims.node, lambda n: some(dims.service, lambda s: is_chosen(n, s) & has_another(n, s)))
+
+
 REACHABILITY_PROPERTIES = {
     prop.name: prop
     for prop in (
@@ -209,6 +219,7 @@ REACHABILITY_PROPERTIES = {
         Property(*properties.MOVE, is_elsewhere),
         Property(*properties.MAINTENANCE, is_emptied),
         Property(*properties.NEW_MASTER, is_overtaken),
+        Property(*properties.BATCH, has_batch_of_starts),
     )
 }
 """States that must be reachable in the configurations that name them (:attr:`ModelConfig.reaches`)."""

@@ -17,6 +17,7 @@ from model_check.language.model import (
     Timer,
     Update,
     has_passed,
+    ite,
     now_plus,
     postpone,
 )
@@ -144,6 +145,28 @@ def count_old_agreements(model: Model, dims: Dimensions) -> None:
         c.asked_deadline[n] = now_plus(dims.watchdog)
 
     add_effects(model, {"lrm.lost.ask_peers": ask})
+
+
+def keep_rest_of_batch(model: Model, dims: Dimensions) -> None:
+    """Let an LRM forget only the job whose worker it could not start, and spawn the rest with its next choice."""
+
+    def spawn_fails(c: Context, n: Expr, s: Expr) -> None:
+        c.when(c.lrm[n] == "active.spawning", c.job_pending[n, s])
+        c.lrm[n] = "active.working"
+        c.job_pending[n, s] = False
+        c.job_kind[n, s] = "start"
+        c.job_current[n, s] = False
+
+    def keep_if_pending(update: Update) -> Update:
+        if update.field.name not in {"job_pending", "job_kind"}:
+            return update
+        c = model.state()
+        return replace(update, value=ite(c.job_pending[update.index], c.read(update.field, update.index), update.value))
+
+    for position, action in enumerate(model.actions):
+        if action.row == "lrm.active.job":
+            model.actions[position] = replace(action, updates=tuple(map(keep_if_pending, action.updates)))
+    model.add_action("world.spawn_fails", spawn_fails, {"n": dims.node, "s": dims.service})
 
 
 def add_master_watchdog(model: Model, dims: Dimensions) -> None:

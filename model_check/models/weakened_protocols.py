@@ -29,6 +29,7 @@ from model_check.models.semantic_variants import (
     forget_unanswered_peers,
     ignore_missing_agreements,
     ignore_peer_list,
+    keep_rest_of_batch,
     lose_renewals,
     take_lock_unmarked,
     trust_agent_report,
@@ -247,6 +248,12 @@ TWO_MASTERS: Script = (
     *(write_steps("service.recovery.start")[0], *start_steps(0)),
 )
 """A master pauses before it writes a decision; the next master decides otherwise; then the first one writes."""
+BATCH_OUTDATED: Script = (
+    *(*guard_steps(0), "lrm.active.job batch n=0", "world.spawn_fails n=0 s=1"),
+    *(*election_steps(0), *NODE_MARKED, "lrm.active.marked n=0", *lrm_steps(0, "lost", "fenced", "kill", "killed")),
+    *(*lrm_steps(0, "lost", "release"), *LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1), *NODE_BACK_ONLINE),
+)
+"""Node 0 chooses to start two services, and spawns neither. It is fenced, and service 0 starts on node 1."""
 
 # ---------------------------------------------------------------------------------------------------------- catalogue
 
@@ -361,6 +368,17 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "always",
         SUSPICION_CONFIG,
         NO_RECHECK,
+    ),
+    WeakenedProtocol(
+        "start.rest_of_batch",
+        "An LRM chooses several starts after one read. If a spawn fails, it keeps the other jobs, and spawns them with "
+        "its next choice, even after its node was fenced.",
+        "spawns the jobs of a batch in the step after their choice, or forgets them all",
+        (*BATCH_OUTDATED, *guard_steps(0)[:5], "lrm.active.job start n=0 s=1", *spawn_steps(0)),
+        "always",
+        replace(SUSPICION_CONFIG, name="batch", events=SUSPICION_CONFIG.events | {"batches"}, services=2),
+        change_model=keep_rest_of_batch,
+        prefix_length=len(BATCH_OUTDATED),
     ),
     WeakenedProtocol(
         "early_active",

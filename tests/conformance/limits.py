@@ -40,11 +40,6 @@ DIFFERENCES = (
         _has_arriving_service,
     ),
     Difference(
-        r"lrm\.\w+\.spawn: (worker is begin, not none|worker_job is \w+, not start)",
-        "An LRM with many services spawns several workers after one read. The model spawns one.",
-        lambda found: found.binding["s"] != found.get("job_service") and len(found.monitor.step.exchanges) > 1,
-    ),
-    Difference(
         r"collect (\w+): outcome is none, not \1",
         "An LRM does not publish an outcome a second time. The model does, which changes no document.",
         lambda found: found.claim.endswith(found.get("published_outcome")),
@@ -116,7 +111,7 @@ UNCOMPARED_FIELDS = {
         lock_unchanged token_current documents_unchanged seen_lock_unchanged lock_untouched late_valid
         worker_current""",
     "The field is an input, which the model's environment may change at any time.": """
-        requested_exit maintenance_requested requested_state joined requester""",
+        requested_exit maintenance_requested requested_state joined requester passed_over""",
     "Each formula gets the real durations of its node instead.": "other_timing other_lifetime late_other_lifetime",
     "No daemon can observe the field.": "pending_write stray_start startable_by_hand stale_write",
 }

@@ -145,6 +145,11 @@ class LrmMonitor(Monitor):
     def compare_results(self, step: Step) -> None:
         if step.row.effect in LOCK_REQUESTS:
             step.state = step.state.change(self._map_peers(step))
+        if protocol.CHOOSE_JOB in step.row.do:  # the model allows any subset of the due jobs
+            chosen = self._get_chosen_jobs()
+            step.state = step.state.change(
+                {"passed_over": {(self.n, s): s not in chosen for s in self.read.request_ids}}
+            )
         if isinstance(step.find(*WATCHDOG_CALLS)[1], Refused):  # the deadline may have passed during the call
             step.state = replace(step.state, now_s=self.read_clock())
         super().compare_results(step)
@@ -165,12 +170,21 @@ class LrmMonitor(Monitor):
         if step.state.values["state"] is step.read.values["state"]:  # otherwise they are about other request ids
             real |= self._map_jobs()
         if not CHOICES.isdisjoint(step.row.do):
-            job = self.machine.jobs.chosen_job
-            is_current = job.request_id == self.read.request_ids[job.sid]
-            real |= place((self.n,), job_service=job.sid, job_kind=name_job(job), job_current=is_current)
-            if is_current:
-                real |= place((job.sid,), target=job.target or None)
+            real |= self._map_choice()
         return real
+
+    def _get_chosen_jobs(self) -> dict[str, Job]:
+        return {job.sid: job for job in (self.machine.jobs.chosen_job, *self.machine.jobs.further_jobs)}
+
+    def _map_choice(self) -> Values:
+        n, ids, chosen = self.n, self.read.request_ids, self._get_chosen_jobs()
+        current = {s: job for s, job in chosen.items() if job.request_id == ids[s]}
+        return {
+            "job_pending": {(n, s): s in chosen for s in ids},
+            "job_kind": {(n, s): name_job(job) for s, job in chosen.items()},
+            "job_current": {(n, s): s in current for s in ids},
+            "target": {(s,): job.target or None for s, job in current.items()},
+        }
 
     def _map_lease(self) -> Values:
         extension = self.machine.lease.extension

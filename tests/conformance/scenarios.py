@@ -179,8 +179,9 @@ def recover_locked_service(cluster: ComparedCluster) -> None:
 
 
 def start_many_services(cluster: ComparedCluster) -> None:
+    """Their checks are spawned in batches, and so are their starts, because the type is light."""
     for number in range(6):
-        cluster.operator.configure(f"ct:{number}", Resource("n1"))
+        cluster.operator.configure(f"proc:{number}", Resource("n1"))
     cluster.sim.run(3 * TIMING.monitor_s)
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm, NodeWatch, PowerOffs
+from hacore.core.daemons.job_queue import Backlog
 from hacore.core.daemons.leases import Lease, LeaseExtension
 from hacore.core.daemons.lrm import Lrm, Publication
 from hacore.core.daemons.worker import Worker
@@ -158,6 +159,20 @@ BUGS = {
         "in sids[1:] if",
         "lrm.lost.kill: runs is True, not False",
         scenarios.cut_off_node,
+    ),
+    "further starts of a batch are only checks": PlantedBug(
+        Backlog.list_batch,
+        "ready = [job for",
+        "ready = [replace(job, state=job.state.replace('started', 'watch')) for",
+        "lrm.active.job batch: job_kind is watch, not start",
+        scenarios.start_many_services,
+    ),
+    "batch is spawned in part": PlantedBug(
+        Lrm._spawn_worker,
+        "for job in jobs:",
+        "for job in jobs[:2]:",
+        "lrm.active.spawn: worker is none, not begin",
+        scenarios.start_many_services,
     ),
     "broken counts as stopped": PlantedBug(
         Worker.evaluators[worker_table.RUNNING], '!= "stopped"', '== "running"', "worker.RUNNING is False"

@@ -20,6 +20,7 @@ from model_check.language import model as lang
 from model_check.language import script
 from model_check.language.ground import GroundModel
 from model_check.language.model import BOOL, Context, Domain, Duration, Expr, Field, LangError, Model, Premise, Timer
+from model_check.models.configs import DEFAULT_CONFIGS
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, substitute_rows
 from model_check.proof.symbolic_run import SymbolicRun
 from model_check.proof.timing_conditions import (
@@ -230,6 +231,15 @@ def find_violation(protocol: WeakenedProtocol, properties: list[str]) -> str | N
     found = explore(ground, start=[begin], invariants=properties, limit=60_000_000)
     assert found.violated or found.complete
     return found.violated[0] if found.violated else None
+
+
+@pytest.mark.thorough
+def test_checked_configuration_notices_a_fault_that_needs_a_batch() -> None:
+    config = next(config for config in DEFAULT_CONFIGS if config.name == "batch")
+    protocol = replace(WEAKENED_BY_NAME["start.rest_of_batch"], config=config, prefix_length=0)
+    assert find_violation(protocol, ["FenceBeforeRecover"])
+    without_batches = replace(config, events=config.events - {"batches"})
+    assert not find_violation(replace(protocol, config=without_batches), ["FenceBeforeRecover"])
 
 
 @pytest.mark.slow

@@ -222,6 +222,7 @@ THAW = PropertyDeclaration("thaw", "An LRM that had requested release guards aga
 MOVE = PropertyDeclaration("move", "A service has moved to another node, and runs there, guarded.")
 MAINTENANCE = PropertyDeclaration("maintenance", "A node is empty, and its service runs elsewhere.")
 NEW_MASTER = PropertyDeclaration("new master", "A master has written while another CRM still acted as master.")
+BATCH = PropertyDeclaration("batch", "An LRM has chosen the starts of two services after one read.")
 
 # -------------------------------------------------------------------------------- conformance to the protocol's tables
 

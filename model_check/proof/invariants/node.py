@@ -107,7 +107,7 @@ NODE_INVARIANTS = (
             lambda c, d, n, s: implies(
                 (c.outcome[n, s] != "none")
                 | ((c.worker[n, s] != "none") & c.worker_current[n, s])
-                | ((c.job_service[n] == s) & c.job_current[n]),
+                | c.job_current[n, s],
                 (c.node_of[s] == n) | (c.state[s] == "stopped"),
             )
         ),
@@ -121,7 +121,7 @@ NODE_INVARIANTS = (
                     (c.worker[n, s] != "none") & c.worker_current[n, s],
                     job_matches_state(c.worker_job[n, s], c.state[s]),
                 )
-                & implies((c.job_service[n] == s) & c.job_current[n], job_matches_state(c.job_kind[n], c.state[s]))
+                & implies(c.job_current[n, s], job_matches_state(c.job_kind[n, s], c.state[s]))
             )
         ),
     ),
@@ -200,7 +200,10 @@ NODE_INVARIANTS = (
             lambda c, d, n, s: (
                 implies(job_chosen(c, n, s), c.worker[n, s] == "none")
                 & implies(
-                    job_chosen(c, n, s) & c.job_current[n] & ~(c.job_kind[n] == "watch") & ~(c.state[s] == "stopped"),
+                    job_chosen(c, n, s)
+                    & c.job_current[n, s]
+                    & ~(c.job_kind[n, s] == "watch")
+                    & ~(c.state[s] == "stopped"),
                     (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"),
                 )
             )
@@ -277,7 +280,7 @@ NODE_INVARIANTS = (
         "A job that an LRM without a confirmed lock has chosen for a shutdown is a stop that answers no request.",
         per_node_service(
             lambda c, d, n, s: implies(
-                job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n] == "halt") & ~c.job_current[n]
+                job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n, s] == "halt") & ~c.job_current[n, s]
             )
         ),
     ),
@@ -286,7 +289,8 @@ NODE_INVARIANTS = (
         "An LRM stops a service without a request only while its node shuts down.",
         per_node_service(
             lambda c, d, n, s: (
-                ~halts_without_shutdown(c, n, s) & implies(c.job_kind[n] == "halt", c.requested_exit[n] == "shutdown")
+                ~halts_without_shutdown(c, n, s)
+                & implies(c.job_kind[n, s] == "halt", c.requested_exit[n] == "shutdown")
             )
         ),
     ),

@@ -118,12 +118,13 @@ def about_to_start(c: Context, n: Expr, s: Expr) -> Expr:
 def has_job(c: Context, n: Expr, s: Expr, *jobs: str) -> Expr:
     """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
     worker = (c.worker[n, s] != "none") & c.worker_job[n, s].isin(*jobs)
-    return worker | (job_chosen(c, n, s) & c.job_kind[n].isin(*jobs)) | (c.kept[n, s] if "start" in jobs else FALSE)
+    return worker | (job_chosen(c, n, s) & c.job_kind[n, s].isin(*jobs)) | (c.kept[n, s] if "start" in jobs else FALSE)
 
 
 def job_chosen(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the LRM is about to start a worker for the service."""
-    return (c.job_service[n] == s) & c.lrm[n].isin(*SPAWNING_STATES)
+    chosen: Expr = c.job_pending[n, s] & c.lrm[n].isin(*SPAWNING_STATES)
+    return chosen
 
 
 def runs_nowhere(c: Context, dims: Dimensions, s: Expr) -> Expr:

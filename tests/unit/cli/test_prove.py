@@ -171,6 +171,7 @@ def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest
         "start.late_watchdog",
         "start.bounded_pause",
         "start.no_recheck",
+        "start.rest_of_batch",
     ]
     assert all(with_example for _, with_example in explained)
 
