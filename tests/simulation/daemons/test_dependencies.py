@@ -207,6 +207,24 @@ def test_crash_of_a_member_restarts_dependents_unless_it_is_optional(optional_me
     cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("restart", [False, True])
+def test_stopped_companion_of_a_group_stays_stopped_after_a_failover(restart: bool) -> None:
+    cluster = CheckedCluster(group := "group:db")
+    cluster.operator.configure(APP, Resource("n1"))
+    cluster.set_rules(pair=ResourceAffinity([APP, group], "positive"), app=StartOrder([APP], [group], restart=restart))
+    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
+    cluster.operator.request(APP, "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(120, lambda: cluster.is_running_elsewhere(group, "n1"))
+    nodes = cluster.operator.find_nodes(group)
+    assert not cluster.operator.find_nodes(APP)
+    cluster.operator.request(APP, "started")
+    cluster.wait_until(60, lambda: cluster.operator.is_running(APP, group))
+    assert cluster.operator.find_nodes(APP) == cluster.operator.find_nodes(group) == nodes
+
+
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatusChanges, "record_start", lambda *_: None)
     chain = Chain()

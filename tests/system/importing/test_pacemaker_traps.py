@@ -50,6 +50,8 @@ def colocate_sets(*sets: str, score: str = "INFINITY") -> str:
 A, B, C = map(dummy, "ABC")
 STICKY = [dummy(name, resource_stickiness=100) for name in "ABC"]
 DISABLED_B = dummy("B", target_role="Stopped")
+A_IGNORED = "A down: fails-with ignored"
+"""hacore does not manage a group of which only some members are stopped."""
 SPLIT = location("A", "n2", 50) + location("B", "n1", 100)
 A_WITH_B = colocation("A", "B")
 NONE, LOSS, RETURN = Fault("none"), Fault("node", "n1"), Fault("return", "n1")
@@ -86,18 +88,18 @@ TRAPS = {
     "a negative score forbids": Trap(A, location("A", "n2", -50), LOSS, ""),
     "negative scores spare the primary": Trap(A + B, A_WITH_B + ban("A").replace("INFINITY", "50"), NONE, "B"),
     "order after a disabled member": Trap(
-        group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A"
+        group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A", A_IGNORED
     ),
     "order before a disabled member": Trap(
-        group("G", A, DISABLED_B) + C, order("A", "C"), NONE, "A C", "C down: fails-with ignored"
+        group("G", A, DISABLED_B) + C, order("A", "C"), NONE, "A C", f"{A_IGNORED}; C down: fails-with ignored"
     ),
     "apart stops the survivor": Trap(
         A + B, colocation("A", "B", "-INFINITY") + SPLIT, LOSS, "B@n2", "A runs: apart; B down: apart"
     ),
     "apart if possible": Trap(A + B, colocation("A", "B", -5000), LOSS, "A@n2 B@n2"),
     "more apart than nodes": Trap(A + B + C, colocate_sets(resource_set(*"ABC"), score="-INFINITY"), NONE, "A B"),
-    "disabled middle member": Trap(group("G", A, DISABLED_B, C), "", LOSS, "A@n2"),
-    "banned last member": Trap(group("G", A, B), ban("B"), LOSS, "A@n2"),
+    "disabled middle member": Trap(group("G", A, DISABLED_B, C), "", LOSS, "A@n2", A_IGNORED),
+    "banned last member": Trap(group("G", A, B), ban("B"), LOSS, "A@n2", A_IGNORED),
     "broken last member": Trap(group("G", A, B), "", Fault("broken", "B"), "A", "A down: fails-with"),
     "broken minor member": Trap(group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1"),
     "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),

@@ -134,19 +134,45 @@ def test_broken_optional_member_leaves_the_database_alone(cluster: ProcessCluste
     assert "proc:extra of group:pbx has failed on node1" in show("why", "waiting", "group:pbx")
     assert 'hacore_member_running{member="proc:extra",service="group:pbx"} 0' in show("metrics")
 
-    cluster.run_ok("set", "group:pbx", f"--set=extra.command=echo $$ >> {tmp_path}/fixed; exec sleep 600")
-    run("restart", "--member=extra")
-    assert "old configuration" not in show("status")
-    run("stop", "--member=extra")
-    starts = list_pids("fixed")
     [database] = list_pids("sql")
     assert Path("/proc", database).exists()
 
-    run("relocate", "node2")
-    assert list_pids("fixed") == starts
-    run("start", "--member=extra")
-    assert (len(list_pids("sql")), list_pids("fixed")[:-1]) == (2, starts)
+    cluster.run_ok("set", "group:pbx", f"--set=extra.command=echo $$ >> {tmp_path}/fixed; exec sleep 600")
+    assert "old configuration" in show("status")
+    run("restart")
+    assert (len(list_pids("sql")), len(list_pids("fixed"))) == (2, 1)
     cluster.run_ok("remove", "group:pbx", "--stop")
+
+
+@pytest.mark.slow
+def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: ProcessCluster, tmp_path: Path) -> None:
+    """The advice in docs/resources.md, for a part that an operator must be able to stop."""
+
+    def run(*command: str) -> None:
+        cluster.run_ok(*command, "--wait", str(MAX_WAIT_S / 2))
+
+    def count_starts() -> list[int]:
+        return [len((tmp_path / name).read_text().split()) for name in ("sql", "extra")]
+
+    command = "echo $$ >> {}; exec sleep 600".format
+    run("add", "group:shop", "--node=node1", "--members=proc:sql", f"--set=sql.command={command(tmp_path / 'sql')}")
+    run("add", "proc:extra", "--node=node1", "--command", command(tmp_path / "extra"))
+    cluster.run_ok("rules", "add", "with-shop", "proc:extra", "group:shop", "--together")
+    cluster.run_ok("rules", "add", "needs-shop", "proc:extra", "--requires", "group:shop")
+    run("start", "group:shop")
+    run("start", "proc:extra")
+    [database_starts, extra_starts] = count_starts()
+
+    run("restart", "proc:extra")
+    run("stop", "proc:extra")
+    assert count_starts() == [database_starts, extra_starts + 1]
+    run("relocate", "group:shop", "node2")
+    assert count_starts() == [database_starts + 1, extra_starts + 1]
+    run("start", "proc:extra")
+    assert count_starts() == [database_starts + 1, extra_starts + 2]
+    for sid in ("proc:extra", "group:shop"):
+        assert cluster.status().services[sid].node == "node2"
+        cluster.run_ok("remove", sid, "--stop")
 
 
 def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tmp_path: Path) -> None:
