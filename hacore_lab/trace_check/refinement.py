@@ -329,6 +329,7 @@ class _SpecTraceBuilder:
             "worker.begin.clean_up",
             "worker.begin.clean_up_to_move",
             "worker.begin.flush",
+            "worker.begin.flush_to_move",
             "worker.starting.undo",
         }:
             raise OutsideSpecError(f"{line.row} ({line.place})")

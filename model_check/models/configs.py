@@ -439,6 +439,7 @@ DEFAULT_CONFIGS = (
             "worker.begin.clean_up",
             "worker.begin.clean_up_to_move",
             "worker.begin.flush",
+            "worker.begin.flush_to_move",
             "worker.starting.undo",
             *(
                 row.id

@@ -331,6 +331,7 @@ WORKER_SUBSTITUTIONS = (
             ),
             "worker.begin.move": WORKER.copy_row("worker.begin.move", guard=ALWAYS),
             "worker.begin.hand_over": (),
+            "worker.begin.flush_to_move": (),
             "worker.begin.flush": (),
             "worker.begin.send": (),
             "worker.begin.idle": (),

@@ -140,7 +140,9 @@ CASES = [
     WorkerCase("worker.begin.hand_over", "relocate", "success", RUNS, {"target": "n2"}, (Stop,), STOPPED),
     WorkerCase("worker.begin.clean_up_to_move", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED[1:]),
     *(WorkerCase("worker.begin.flush", state, "success", UNFLUSHED, {}, (Flush,), STOPPED[1:])
-      for state in ("request_stop", "stopped", "relocate", "migrate", "request_start_balance")),
+      for state in ("request_stop", "stopped", "relocate", "request_start_balance")),
+    WorkerCase("worker.begin.flush_to_move", "migrate", "success", UNFLUSHED, {}, (Flush,), STOPPED[1:]),
+    WorkerCase("worker.cleaning.stuck", "migrate", "unknown", UNFLUSHED | {"stops": False}, {}, (Flush,)),
     WorkerCase("worker.stopping.stuck", "relocate", "stuck", UNFLUSHED | {"stops": False}, {}, (Flush,),
          ("stop_failed",)),
     WorkerCase("worker.begin.start", "started", "success", UNFLUSHED, {}, (Start,), STARTED),

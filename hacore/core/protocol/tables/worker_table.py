@@ -119,7 +119,7 @@ WORKER = Table(
         State("moving", "The move was requested."),
         State("sending", "The move of the stopped service's data was requested."),
         State("repairing", "The restart of some members of a group was requested."),
-        State("cleaning", "The stop of a broken service was requested."),
+        State("cleaning", "The stop of a broken service, or the flush for a live move, was requested."),
         State("undoing", "The stop after a failed start was requested."),
         State("success", "The service is as requested.", final=True),
         State(
@@ -200,7 +200,6 @@ WORKER = Table(
             do=(STOP_FOR_RESTART,),
             why="only a stop shows that nothing of the service is left",
         ),
-        Row("worker.begin.clean_up_to_move", "begin", WANT_MOVED & BROKEN, "cleaning", do=(STOP_SERVICE,)),
         Row(
             "worker.begin.restart",
             "begin",
@@ -213,8 +212,9 @@ WORKER = Table(
         Row("worker.begin.start", "begin", WANT_RUNNING, "starting", do=(START_SERVICE,)),
         Row("worker.begin.stop", "begin", WANT_STOPPED & RUNNING, "stopping", do=(STOP_SERVICE,)),
         Row("worker.begin.arrived", "begin", AT_TARGET, "success"),
-        Row("worker.begin.pinned", "begin", PINNED & ~WANT_MOVED, "ignored", why="a stop would not let it move"),
-        Row("worker.begin.ignore", "begin", WANT_BALANCED & RUNNING, "ignored"),
+        Row("worker.begin.pinned", "begin", ~WANT_MOVED & PINNED, "ignored", why="a stop would not let it move"),
+        Row("worker.begin.ignore", "begin", RUNNING & WANT_BALANCED, "ignored"),
+        Row("worker.begin.clean_up_to_move", "begin", WANT_MOVED & BROKEN, "cleaning", do=(STOP_SERVICE,)),
         Row(
             "worker.begin.no_target",
             "begin",
@@ -230,6 +230,14 @@ WORKER = Table(
             "stopping",
             do=(STOP_SERVICE,),
             why="relocate: stop here, then start on the target",
+        ),
+        Row(
+            "worker.begin.flush_to_move",
+            "begin",
+            WANT_MOVED & UNFLUSHED,
+            "cleaning",
+            do=(FLUSH_WRITES,),
+            why="it may have moved already, so a flush that fails must not be answered as a move that has failed",
         ),
         Row(
             "worker.begin.flush",
