@@ -20,6 +20,17 @@ def test_node_that_is_off_in_maintenance_can_be_removed(lab: Lab) -> None:
     lab.run("member remove node3")
 
 
+def test_address_of_another_node_is_refused(lab: Lab) -> None:
+    lab.start(Service("proc:web", "node1"))
+    command = f"add proc:x --command serve --ip {lab.machines.net.address(1)}/24 --dry-run"
+
+    def read_refusal() -> str:
+        return lab.spawn(command, "node1").communicate(timeout=LIMIT_S)[1]
+
+    assert "is refused" in read_refusal()  # as that of an etcd member, until node2 has reported
+    lab.wait_until("the refusal names node2", lambda: "is an address of node2" in read_refusal())
+
+
 def test_stop_during_an_update_takes_effect(lab: Lab) -> None:
     """A service that waits for room on the node does not prevent the update."""
     lab.start(Service("proc:web", "node1"), Service("proc:huge", "node1", memory_percent=200))
