@@ -110,6 +110,7 @@ class FaultActions:
         for name in self._disabled_nodes:
             node = self.sim.nodes[name]
             node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
+            node.has_hanging_mount = False
             node.hanging.clear()
             node.failing_requests.clear()
         self._disabled_nodes.clear()

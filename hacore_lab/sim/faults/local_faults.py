@@ -77,6 +77,7 @@ class LocalFaults(FaultInjector):
             "hang": self._hang_home,
             "shared_hang": self._hang_everywhere,
             "hang_without_spare": self._hang_without_spare,
+            "hanging_mount": self._hang_mount,
             "exception": self._raise_exceptions,
             "bad_boot": self._boot_badly,
         }
@@ -216,6 +217,11 @@ class LocalFaults(FaultInjector):
         text = self._destroy_node(self.rng.choice(others))
         self.sick = {*self.operator.resources}
         return f"{text}; {self._hang_home()}"
+
+    def _hang_mount(self) -> str:
+        """Let a mount hang that no service uses. So all services count as healthy."""
+        self.sim.nodes[self.home].has_hanging_mount, self.sick = True, set()
+        return f"a mount hangs on {self.home}"
 
     def _raise_exceptions(self) -> str:
         kind, request = failing = self.rng.choice(FAILING_REQUESTS)

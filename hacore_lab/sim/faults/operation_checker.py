@@ -427,7 +427,8 @@ class OperationChecker:
         codes, node = {it.code for it in conditions}, self.sim.nodes[view.services[sid].node]
         if codes.isdisjoint(FIXED_BY_HAND):
             return False
-        has_fault = bool(node.hanging or node.failing_requests)
+        has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount
+        node.has_hanging_mount = False
         node.hanging.clear()
         node.failing_requests.clear()
         return self._repair_service(sid) or has_fault

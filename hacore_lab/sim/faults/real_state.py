@@ -60,7 +60,7 @@ class RealState:
     def cannot_end(self, node: str, sid: str, parts: Collection[str] = ()) -> bool:
         """Whether a fault keeps hacore from verifying the end of the given parts, or else of the required ones."""
         services = self.sim.services
-        is_held = sid in services.stuck or sid in services.leaking
+        is_held = sid in services.stuck or sid in services.leaking or self.sim.nodes[node].has_hanging_mount
         return is_held or bool(self.find_symptoms(node, sid, "monitor", "stop", parts=parts))
 
     def runs_undisturbed(self, sid: str) -> bool:
