@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
-from types import CodeType
 from typing import Any
 
 import pytest
@@ -24,6 +21,7 @@ from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError
 from tests.conformance.limits import DIFFERENCES
+from tests.support.planted_code import compile_changed
 
 
 @dataclass(frozen=True)
@@ -35,27 +33,12 @@ class PlantedBug:
     scenario: Callable[[scenarios.ComparedCluster], None] | None = None
     """None: random runs."""
 
-    def compile(self) -> CodeType:
-        """Return the function's code with the bug."""
-        code, source = self.function.__code__, inspect.getsource(self.function)
-        assert source.count(self.old) == 1
-        module = Path(code.co_filename).read_text().replace(source, source.replace(self.old, self.new))
-        functions = walk_code(compile(module, code.co_filename, "exec"))
-        return next(it for it in functions if (it.co_name, it.co_firstlineno) == (code.co_name, code.co_firstlineno))
-
     def run(self) -> None:
         if self.scenario:
             self.scenario(scenarios.ComparedCluster(Comparison(DIFFERENCES)))
             return
         for seed in range(30):
             compare_run(seed, Comparison(DIFFERENCES))
-
-
-def walk_code(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from walk_code(constant)
 
 
 BUGS = {
@@ -185,6 +168,6 @@ BUGS = {
     "bug", [pytest.param(bug, id=name, marks=() if bug.scenario else pytest.mark.slow) for name, bug in BUGS.items()]
 )
 def test_planted_bug_disagrees_with_the_model(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bug.function, "__code__", bug.compile())
+    monkeypatch.setattr(bug.function, "__code__", compile_changed(bug.function, bug.old, bug.new))
     with pytest.raises(DisagreementError, match=bug.message):
         bug.run()

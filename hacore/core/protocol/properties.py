@@ -196,17 +196,19 @@ CONVERGES = PropertyDeclaration(
 
 TRUTH = PropertyDeclaration(
     "Truth",
-    "Services and nodes are as the status, its explanations and the metrics show them, "
-    "and each service that is down has a warning.",
+    "Services and nodes are as the status, its explanations and the metrics show them, and each service that is down "
+    "has a warning about it. During faults, a statement is wrong for at most a few monitor intervals.",
 )
 AVAILABILITY = PropertyDeclaration(
     "Availability",
-    "A service that could run somewhere runs, even while faults last, or a warning names the command for that.",
+    "A service that could run somewhere runs, even while faults last. The only exception is a fault that leaves no "
+    "safe way, and that a warning about the service or its node names.",
 )
 CALM = PropertyDeclaration(
     "Calm",
     "A running service is stopped or moved only for a command, a fault, or a rule that lets it run afterwards. "
-    "The history names that reason.",
+    "The history names that reason. Repeated moves and starts slow down. One fault resets at most one node, "
+    "and none that the store's quorum needs.",
 )
 DEPENDENTS_FOLLOW = PropertyDeclaration(
     "DependentsFollow", "A service does not run on after one that it requires has been stopped or started again."

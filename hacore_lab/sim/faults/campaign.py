@@ -164,10 +164,12 @@ class Campaign:
 
     def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
         """Return a factory for each run of the seed, by the directory of its traces."""
-        runs = {f"seed-{seed}": partial(self._make_run, seed)}
-        if ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables):
-            runs |= {f"seed-{seed}-local-{it}": partial(self._make_local_run, seed, it) for it in range(RUNS_PER_SEED)}
-        return {**runs}
+        has_local_runs = ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables)
+        numbers = range(RUNS_PER_SEED if has_local_runs else 0)
+        return {
+            **{f"seed-{seed}-local-{number}": partial(self._make_local_run, seed, number) for number in numbers},
+            f"seed-{seed}": partial(self._make_run, seed),
+        }
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time

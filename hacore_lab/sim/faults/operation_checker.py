@@ -331,7 +331,7 @@ class OperationChecker:
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
             WarningCode.WAITS_FOR_NODE: is_faulty,
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
-            WarningCode.SERVICE_ERROR: sid not in self._own_stops,
+            WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
             WarningCode.STOP_FAILED: True,
             WarningCode.SERVICE_PROBLEM: is_held and not hangs,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
@@ -560,7 +560,7 @@ class OperationChecker:
                 )
 
     def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
-        """Note whether a stop is hacore's own: from its request to its end, no operator has wanted it."""
+        """Check that hacore gives up on no stop that it has chosen itself, without any operator's request."""
         resource, commands = resources_of(decision.seen).get(sid), commands_of(decision.seen).queue
         is_commanded = any(command.text.startswith(f"stop {sid} ") for command in commands)
         is_requested = resource is None or resource.state != "started" or decision.status.get("shutdown")
@@ -568,6 +568,8 @@ class OperationChecker:
             self._own_stops.discard(sid)
         elif new_state == "request_stop":
             self._own_stops.add(sid)
+        elif new_state == "error" and sid in self._own_stops:
+            self.sim.checker.fail(properties.AVAILABILITY, f"{sid} is in error after a stop that hacore has chosen")
 
     def on_daemon_started(self, process: SimProcess) -> None:
         if process.kind == "lrm":

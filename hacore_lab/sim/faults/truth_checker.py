@@ -23,11 +23,14 @@ from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.skip_idle import state_fingerprint
 
 MAX_MONITOR_INTERVALS = 4
 """For how long a statement may be wrong while faults happen, in addition to the time until a node counts as offline."""
 SAMPLE_INTERVAL_S = 3.0
 """The time between two checks while faults happen. An active master renews its lock at least once in between."""
+MAX_IDLE_SAMPLE_INTERVAL_S = 12.0
+"""The same while nothing changes and all statements are right, because a check costs as much as ten rounds."""
 _GENERAL_CODES = frozenset(
     {
         WarningCode.NO_ACTIVE_MASTER,
@@ -75,6 +78,7 @@ class TruthChecker:
         self.sim, self.real = sim, RealState(sim)
         self._next_sample_s = 0.0
         self._master_revision = 0
+        self._sampled_state: object = None
         self._wrong_since_s: dict[tuple[Untruth, object], float] = {}
         self._lost_at_boot: set[tuple[str, str]] = set()
         """Nodes, each with a service that ended with the node's power, and has not been there since."""
@@ -105,6 +109,10 @@ class TruthChecker:
         earlier_s, self._wrong_since_s = self._wrong_since_s, {}
         if last_revision == self._master_revision or not (view := self.read_view()).has_master:
             return  # all states are shown as the last known ones
+        state = state_fingerprint(self.sim), int(now_s // MAX_IDLE_SAMPLE_INTERVAL_S)
+        last_state, self._sampled_state = self._sampled_state, state
+        if state == last_state and not earlier_s:
+            return
         bound_s = MAX_MONITOR_INTERVALS * timing.monitor_s + timing.offline_s
         for untruth in self._find_wrong_states(view):
             key = untruth, self._mark_progress(view, untruth.subject)

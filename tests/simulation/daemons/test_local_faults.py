@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
-from hacore_lab.sim.faults.local_faults import LocalFaultRun
+from hacore_lab.sim.faults.local_faults import LocalFaultRun, LocalFaults
+from hacore_lab.sim.simulator import Simulator
 from tests.simulation.tracing import untraced
 
-KINDS = ("start_here", "failback", "unhealthy", "hang", "bad_boot", "dependent_stop", "drain")
+KINDS = [kind for kind in LocalFaults(Simulator(0), (), None).local_kinds if kind != "optional_member"]
 SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(10)]
 
 

@@ -1,0 +1,78 @@
+"""The campaign with all kinds finds one-line bugs that break no safety property, each within a few seeds."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import pytest
+
+from hacore.admin.explain import service_conditions
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.daemons.defects import DefectReporter
+from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.worker import Worker
+from hacore.core.documents import progress
+from hacore.core.manager import remedies, services
+from hacore.core.manager.placement.filters import Placement
+from hacore.core.protocol import durations
+from hacore.core.protocol.tables.service_table import STOP_CHOSEN
+from hacore_lab.sim.faults.campaign import Campaign
+from hacore_lab.sim.faults.fault_injection import ALL_KINDS
+from tests.simulation.tracing import untraced
+from tests.support.planted_code import compile_changed
+
+SEEDS = range(900_000, 900_030)
+OUTDATED_NODES = vars(ClusterView)["_outdated_nodes"].func
+
+
+class OperationBug(NamedTuple):
+    function: Any
+    old: str
+    new: str
+    violated: str
+
+
+BUGS = {
+    "any old report counts": OperationBug(
+        OUTDATED_NODES, "return reasons", 'return dict.fromkeys(reasons, "")', "Truth"
+    ),
+    "evidence never expires": OperationBug(JobQueue.list_unconfirmed, "< now_s", "< -inf", "Truth"),
+    "a stalled daemon is not noticed": OperationBug(progress.is_stalled, "> timing.overdue_s", "< 0", "Availability"),
+    "a crash loop has no warning": OperationBug(service_conditions.check_service, "loop.is_looping", "False", "Truth"),
+    "a crash is noticed after a minute": OperationBug(JobQueue._is_check_due, ">= interval_s", ">= 60", "Availability"),
+    "a hanging node is never fenced": OperationBug(DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability"),
+    "a service that fails tries no other node": OperationBug(
+        services.ServiceStep._choose_node, 'strategy, record = "next",', 'return "";_ =', "Availability"
+    ),
+    "a chosen stop is not retried": OperationBug(services.FACTS[STOP_CHOSEN], '== "started"', '== ""', "Availability"),
+    "a restart waits for mounts": OperationBug(
+        Worker._stop, "action == protocol.STOP_FOR_RESTART", "False", "Availability"
+    ),
+    "a fencing costs the quorum": OperationBug(remedies.explain_quorum_cost, "2 * left >", "3 * left >=", "Calm"),
+    "a shared hang resets each node": OperationBug(
+        remedies.explain_sparing, "if other != node and", "if False and", "Calm"
+    ),
+    "a crash loop never slows down": OperationBug(remedies.find_restart_pause_s, "loop.crashes - 1", "0", "Calm"),
+    "failed starts never slow down": OperationBug(durations.start_pause_s, "2.0 **", "1.0 **", "Calm"),
+    "a crash loop moves its neighbors": OperationBug(Placement._find_occupancy, " or sid in self.crashing", "", "Calm"),
+    "a failed drain is repeated": OperationBug(
+        services._record_failed_move, "held = case", "held = False and case", "Calm"
+    ),
+}
+
+
+@pytest.mark.thorough
+def test_each_bug_can_be_planted() -> None:
+    for bug in BUGS.values():
+        compile_changed(bug.function, bug.old, bug.new)
+
+
+@pytest.mark.slow
+@untraced
+@pytest.mark.parametrize("name", BUGS)
+def test_campaign_finds_the_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    function, old, new, violated = BUGS[name]
+    monkeypatch.setattr(function, "__code__", compile_changed(function, old, new))
+    campaign = Campaign(nodes=3, services=4, minutes=1.0, kinds=[ALL_KINDS])
+    failures = (campaign._run_seed(seed).failure for seed in SEEDS)
+    assert violated in (failure.name for failure in failures if failure)
