@@ -33,7 +33,8 @@ STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its sto
              its heartbeat, which is written in each round while the node is alive; the states of its checks
   service    its state, node, target node and requested state, its health or why it is not monitored,
              nodes on which it failed to start, how often it has exited unexpectedly, and whether
-             changes of its configuration wait for `hacore restart`
+             changes of its configuration wait for `hacore restart`. A started service is running only while
+             its node has seen it run lately; otherwise it is down, or unknown
   member     the place of a member in its group, its state and its health; left out if all members run and are healthy
   replica    replicated data on one node: whether it is current or outdated, its role and its link
   command    a queued command that no master has processed yet

@@ -54,9 +54,14 @@ def forbid_new_processes(pids: list[int]) -> Iterator[None]:
         group.rmdir()
 
 
+class InterruptedCluster(ProcessCluster):
+    def check_traces(self) -> None:
+        """Check nothing: a round that an exception interrupts neither follows the tables nor can be replayed."""
+
+
 @contextmanager
-def run_cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    with closing(ProcessCluster(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
+def run_cluster(tmp_path: Path, kind: type[ProcessCluster] = ProcessCluster) -> Iterator[ProcessCluster]:
+    with closing(kind(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
         cluster.settle()
         cluster.run_ok("settings", "set", "hang_limit_s=15")
         yield cluster
@@ -83,7 +88,7 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
 
 @require("the controller pids of control groups", is_met=can_limit_processes())
 def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path) -> None:
-    with run_cluster(tmp_path) as cluster:
+    with run_cluster(tmp_path, InterruptedCluster) as cluster:
         sid, (node, _) = min(cluster.running_services().items())
         main = cluster.host_status()[node]["pid"]
         with forbid_new_processes([main, *descendants(main)]):
