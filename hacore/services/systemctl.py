@@ -20,7 +20,8 @@ UnitProperties: TypeAlias = dict[str, str]
 
 def call(sid: str, *arguments: str) -> str:
     """Return the output of systemctl. Raises :class:`ServiceError`."""
-    result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, {"LC_ALL": "C.UTF-8"})
+    environment = {"LC_ALL": "C.UTF-8", "TZ": "UTC"}
+    result = run(sid, ("systemctl", "--no-ask-password", *arguments), CALL_TIMEOUT_S, environment)
     return result.require_success(f"{sid}: systemctl {arguments[0]}")
 
 

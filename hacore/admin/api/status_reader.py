@@ -31,6 +31,7 @@ from hacore.admin.explain.codes import Condition, Severity
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
+from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RelayedStore, serve_client
 from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_default
@@ -66,6 +67,7 @@ class ClusterStatus(Struct, frozen=True):
     """Whether all services are stopped by `hacore shutdown`."""
     invalid: list[InvalidDocument]
     replicas: list[ReplicaStatus] = []
+    timers: list[TimerStatus] = []
     warnings: list[Condition] = []
 
     @property
@@ -98,6 +100,7 @@ def build_status(view: ClusterView) -> ClusterStatus:
         shutdown=view.manager.shutdown,
         invalid=view.invalid,
         replicas=view.replicas,
+        timers=list(list_timers(view)),
         warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
     )
 

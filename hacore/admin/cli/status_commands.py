@@ -18,7 +18,9 @@ from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, op
 from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.codes import Condition, Severity, format_age
+from hacore.admin.explain.timer_status import TimerStatus
 from hacore.core.documents.schema import RESOURCES, UNREADABLE, Refusal
+from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.linux.clock import time_of_day_s
 from hacore.node.stores import StoreError
@@ -37,6 +39,7 @@ STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its sto
              its node has seen it run lately; otherwise it is down, or unknown
   member     the place of a member in its group, its state and its health; left out if all members run and are healthy
   replica    replicated data on one node: whether it is current or outdated, its role and its link
+  timer      the result of its last run, on whichever node, and its next run
   command    a queued command that no master has processed yet
   refused    a recent command that the master refused, the reason, and its age
   disarm     whether the watchdogs are released, or about to be
@@ -150,6 +153,7 @@ def _format_status(status: ClusterStatus) -> list[str]:
         *format_columns(_service_line(sid, service, was, is_read=not unread) for sid, service in services),
         *format_columns(line for sid, service in services for line in _member_lines(sid, service, was)),
         *format_columns(map(_replica_line, status.replicas)),
+        *format_columns(map(_timer_line, status.timers)),
         *format_columns(commands),
         *format_columns(_refusal_line(refusal) for refusal in status.refusals),
         *format_columns(("warning", warning.text) for warning in status.warnings[len(outdated) :]),
@@ -188,6 +192,24 @@ def _replica_line(replica: ReplicaStatus) -> tuple[str, ...]:
         link += f", {device.synced_percent} %"
     suspended = "I/O suspended" if device.is_suspended else ""
     return *line, role, link, suspended
+
+
+def _timer_line(timer: TimerStatus) -> tuple[str, ...]:
+    last, outlook = "no run has ended yet", f"no next run: {timer.state}"
+    if run := timer.last_run:
+        result = run.result if run.result in {SUCCESS, SKIPPED, UNKNOWN} else f"failed ({run.result})"
+        last = f"last run {_format_time(run.began_at_s)} on {run.node}: {result}"
+    if timer.running_since_s:
+        outlook = f"running since {_format_time(timer.running_since_s)}"
+    elif timer.next_run_at_s:
+        outlook = f"next run {_format_time(timer.next_run_at_s)}"
+    elif timer.state == "unknown":
+        outlook = "next run unknown"
+    return "timer", timer.id, last, outlook
+
+
+def _format_time(at_s: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_s))
 
 
 def _format_health(checked: ServiceStatus | PartStatus, was: str) -> str:

@@ -219,6 +219,8 @@ class WarningCode(StrEnum):
     """The service runs on another node than one with which it must stay, and neither is moving."""
     SERVICES_NOT_APART = auto(), Subject.SERVICE, Severity.WARNING
     """The service shares its node with one from which it is kept apart if possible."""
+    TIMER_FAILING = auto(), Subject.SERVICE, Severity.WARNING
+    """The last run of a [timer](resources.md#timers) has failed or has no result, or the timer has no next run."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE

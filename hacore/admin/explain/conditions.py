@@ -30,6 +30,7 @@ from hacore.admin.explain.service_conditions import (
     check_service,
     check_side_effects,
 )
+from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
 )
@@ -51,6 +52,7 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from _check_rules(view)
     for sid, service in view.services.items():
         yield from check_service(view, sid, service)
+    yield from check_timers(view)
     yield from check_side_effects(view)
     yield from check_node_reports(view)
     yield from check_leases(view)

@@ -16,6 +16,7 @@ copies/<node>   that node's LRM, when it finds or stops a second copy
 checks/<node>   that node's LRM: see hacore.core.manager.node_checks
 defects/<node>  that node's daemons: see hacore.core.daemons.defects, also for hangs/*
 replica/*       see hacore.core.documents.node_reports
+timer/*         the LRM of the node that has the timer: see hacore.core.documents.timer_records
 lock/*          see hacore.core.protocol.locks
 machine/*       see hacore.core.manager.node_lifecycle, also for refused/*
 timing/*        each node's main process: see hacore.core.manager.node_lifecycle

@@ -56,6 +56,7 @@ from hacore.core.documents.schema import (
     dump,
     lrm_key,
 )
+from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.locks import expiry_key
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 from hacore.core.protocol.tables.disarm_table import DISARM
@@ -181,6 +182,7 @@ _TYPES_BY_PREFIX = {
     lrm_key(""): _LRM_STATUS,
     **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
     record_key(""): DocumentType(ReplicaRecord),
+    timer_key(""): DocumentType(TimerRecord),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
 }
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.operations.driver import Part
 from hacore.core.protocol.requests import (
     ENDED_THREAD,
     HANG_NOTICE,
@@ -49,6 +51,7 @@ from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
+from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
 
@@ -68,8 +71,15 @@ class LrmHost(DaemonHost[Lrm]):
         self.watchdog = WatchdogClient(home / "mux.sock", timing.call_timeout_s)
         self.peers = LeaseClient(node, self.config)
         replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
+        self.replicas, self.timers = replicas, TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
         self.workers = Workers(
-            node, home, self.trace, self.emit, self.sleeper.check_news, require_current=replicas.require_current
+            node,
+            home,
+            self.trace,
+            self.emit,
+            self.sleeper.check_news,
+            require_current=self._require_current,
+            finish_job=self.timers.finish_job,
         )
         killer = self.killer = ServiceKiller(self.workers)
         service_finder = ServiceFinder(self.workers, self.wake)
@@ -107,6 +117,11 @@ class LrmHost(DaemonHost[Lrm]):
             CollectCheckResults: checks.collect_results,
         }
 
+    def _require_current(self, parts: Iterable[Part]) -> None:
+        starting = list(parts)
+        self.replicas.require_current(starting)
+        self.timers.require_current(starting)
+
     def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome, ...]:
         hanging = self.workers.list_hanging()
         if self.disk.is_hanging:
@@ -139,6 +154,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.workers.follow(self.daemon.duties)
             self.workers.exempt_mounts = self.daemon.duties.settings.list_exempt_mounts()
             self.killer.record_storage(self.daemon.duties)
+            self.timers.observe(self.daemon.duties)
             for publisher in self.publishers:
                 publisher.observe(self.daemon.duties)
 

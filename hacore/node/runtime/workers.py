@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties
+from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.operations.driver import Part, ServiceError, is_duration, split_config
@@ -68,7 +68,8 @@ class Workers(LocalHost):
 
     Routine monitors take turns, MAX_PROBES at a time. The LRM limits all other jobs. ``wake`` is called after each
     outcome, also the notice that a service may have ended. ``require_current`` raises ServiceError if parts must not
-    start here, because their data may be outdated.
+    start here, because their data may be outdated. ``finish_job`` is called before the outcome of each job that is no
+    check.
     """
 
     def __init__(
@@ -80,10 +81,11 @@ class Workers(LocalHost):
         wake: Callable[[], None] = lambda: None,
         *,
         require_current: Callable[[Iterable[Part]], None] = lambda _: None,
+        finish_job: Callable[[Job], None] = lambda _: None,
     ) -> None:
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
-        self._wake = wake
+        self._wake, self._finish_job = wake, finish_job
         self._exits = ExitWatcher(self._notice_exit)
         health = HealthTracker(HealthChecks(node, self.home, self._give_notice).run)
         self.supervision = Supervision(self._begin_task, health, partial(self._give_notice, code=PROGRESS_NOTICE))
@@ -180,6 +182,9 @@ class Workers(LocalHost):
                 outcome = replace(outcome, is_self_reporting=self.supervision.is_self_reporting(job.sid))
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
+        if not is_check(job):
+            with suppress(Exception):  # nothing may withhold the outcome
+                self._finish_job(job)
         outcomes.append(replace(operations.finish(outcome), problem=self._problems.pop(job.sid, None)))
         self._wake()
 

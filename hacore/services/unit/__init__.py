@@ -69,7 +69,7 @@ from hacore.services import footprint, systemctl
 from hacore.services.execution import pause
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
-from hacore.services.unit import unit_hold
+from hacore.services.unit import timer_unit, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
     UnitReader,
@@ -301,6 +301,7 @@ def _require_startable(reader: UnitReader) -> None:
     if reader.named["RemainAfterElapse"] == "no":
         raise NoSuchServiceError(f"{subject} would be restarted after its last run; remove RemainAfterElapse=no")
     _require_loaded(reader.sid, job, reader.executing)
+    timer_unit.require_movable(reader.sid, reader.name)
 
 
 def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:

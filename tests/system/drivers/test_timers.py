@@ -1,12 +1,14 @@
 """Timers as services of type ``unit``, with a real systemd."""
 
+import json
 from collections.abc import Iterator
 
 import pytest
 
+from hacore.core.documents.timer_records import TimerObservation
 from hacore.core.operations.driver import ServiceError
 from tests.support.needs import needs
-from tests.support.systemd_machine import UNITS, SystemdMachine, needs_systemd
+from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine, needs_systemd
 from tests.system.drivers.test_systemd_resource import has_process, is_running, shared_machine, wait_for_state
 
 __all__ = ["shared_machine"]
@@ -14,7 +16,9 @@ __all__ = ["shared_machine"]
 pytestmark = needs_systemd
 
 SID = "unit:it.timer"
-AT_ONCE, LATER = "OnActiveSec=1ms\nAccuracySec=1ms", "OnActiveSec=1d"
+STAMP = "/var/lib/systemd/timers/stamp-it.timer"
+AT_ONCE, LATER = (f"OnCalendar={year}-01-01\nPersistent=yes\nAccuracySec=1ms" for year in (2001, 2101))
+"""With the stamp of :func:`write_timer`, the first schedule has a run to catch up on."""
 LONG_JOB = "ExecStart=sleep 1000"
 STUBBORN_JOB = "ExecStart=env --ignore-signal=TERM sleep 1000"
 DEBIAN_UNITS = ("/lib/systemd/system/dpkg-db-backup.timer", "/lib/systemd/system/dpkg-db-backup.service")
@@ -30,6 +34,7 @@ def machine(shared_machine: SystemdMachine) -> Iterator[SystemdMachine]:
 def write_timer(machine: SystemdMachine, timer: str, job: str, job_name: str = "it.service") -> None:
     machine.write_unit(job_name, f"Type=oneshot\n{job}")
     machine.write_file(f"{UNITS}/it.timer", f"[Timer]\n{timer}\n")
+    machine.run("sh", "-c", f"mkdir -p $(dirname {STAMP}); touch -d 2000-01-01 {STAMP}")
 
 
 def wait_until(machine: SystemdMachine, condition: str) -> None:
@@ -58,7 +63,7 @@ def test_running_job_ends_with_its_timer(machine: SystemdMachine, job: str, acti
 @pytest.mark.slow
 def test_job_with_a_harmless_kill_signal_finishes_and_is_not_repeated(machine: SystemdMachine) -> None:
     work = f"until systemctl is-active it | grep deactivating; do sleep 0.1; done; sleep 0.5; echo >> {UNITS}/it-runs"
-    write_timer(machine, f"{AT_ONCE}\nOnUnitInactiveSec=1ms", f"KillSignal=SIGCONT\nExecStart=sh -c '{work}'")
+    write_timer(machine, f"{AT_ONCE}\nOnCalendar=*:*:*", f"KillSignal=SIGCONT\nExecStart=sh -c '{work}'")
     machine.call_resource("start", SID, {})
     wait_for_state(machine, "it", "activating")
     machine.call_resource("stop", SID, {}, None)
@@ -119,6 +124,75 @@ def test_unsuitable_timer_is_refused(machine: SystemdMachine, setting: str, mess
     machine.write_file(f"{UNITS}/it.timer", f"[Timer]\n{LATER}\n{setting}\n")
     with pytest.raises(ServiceError, match=message):
         machine.call_resource("start", SID, {})
+
+
+@pytest.mark.parametrize(
+    ("schedule", "problem"),
+    [
+        ("OnUnitActiveSec=1d", "does not run by OnCalendar= alone"),
+        ("OnBootSec=1min\nOnUnitActiveSec=1d\nPersistent=yes", "does not run by OnCalendar= alone"),
+        (f"{LATER}\nOnBootSec=1min", "does not run by OnCalendar= alone"),
+        ("OnCalendar=2101-01-01", "does not record its last run"),
+    ],
+)
+def test_timer_whose_runs_cannot_move_starts_only_after_the_printed_command(
+    machine: SystemdMachine, schedule: str, problem: str
+) -> None:
+    write_timer(machine, schedule, "ExecStart=true")
+    with pytest.raises(ServiceError, match=f"{problem}, so a move would repeat or skip runs") as refusal:
+        machine.call_resource("start", SID, {})
+    machine.run("sh", "-ec", str(refusal.value).split("`")[1].replace("/etc/systemd/system", UNITS))
+    machine.call_resource("start", SID, {})
+    assert ("OnCalendar=2101" in machine.run("systemctl", "show", "it.timer").stdout) == ("2101" in schedule)
+
+
+def observe(machine: SystemdMachine) -> TimerObservation:
+    call = "import json, hacore.services.unit.timer_unit as it; print(json.dumps(it.observe_timer('', *{})))"
+    return TimerObservation(*json.loads(machine.run(*PYTHON, "-c", call.format(["it.timer", "it.service"])).stdout))
+
+
+@pytest.mark.parametrize(
+    ("job", "result", "is_elapsed"),
+    [
+        ("ExecStart=true", "success", False),
+        ("ExecStart=false", "exit-code", False),
+        ("ExecStart=true\nRemainAfterExit=yes", "success", True),
+        ("ExecStart=true\n[Unit]\nConditionPathExists=/none", "skipped", False),
+        ("ExecStart=true\n[Unit]\nAssertPathExists=/none", "assert", False),
+    ],
+)
+def test_run_that_is_caught_up_on_shows_its_result(
+    machine: SystemdMachine, job: str, result: str, is_elapsed: bool
+) -> None:
+    write_timer(machine, f"{AT_ONCE}\n{LATER}", job)
+    machine.call_resource("start", SID, {})
+    wait_until(machine, f"test $(date -r {STAMP} +%Y) != 2000 && ! systemctl list-jobs | grep it.service")
+    seen = observe(machine)
+    assert (seen.result, seen.is_elapsed, seen.is_running) == (result, is_elapsed, False)
+    assert 0 < seen.booted_at_s <= int(seen.stamp_s) <= seen.began_at_s
+    assert bool(seen.next_run_at_s) != is_elapsed
+
+
+def test_timer_is_elapsed_after_its_last_date(machine: SystemdMachine) -> None:
+    write_timer(machine, AT_ONCE, "ExecStart=true")
+    machine.call_resource("start", SID, {})
+    wait_until(machine, "systemctl show it.timer | grep SubState=elapsed")
+    assert observe(machine).is_elapsed
+
+
+def test_systemd_ignores_a_stamp_from_the_future(machine: SystemdMachine) -> None:
+    """That is why a node whose clock is behind must wait before it starts a timer."""
+    write_timer(machine, "OnCalendar=*:*:*\nPersistent=yes\nAccuracySec=1ms", LONG_JOB)
+    machine.run("touch", "-d", "1 hour", STAMP)
+    machine.call_resource("start", SID, {})
+    wait_until(machine, "pgrep -xf 'sleep 1000'")
+
+
+def test_stamp_silences_a_timer_that_counts_from_the_boot(machine: SystemdMachine) -> None:
+    """That is why Persistent=yes is not enough for such a timer."""
+    write_timer(machine, "OnBootSec=1ms\nOnUnitActiveSec=1s\nPersistent=yes", LONG_JOB)
+    machine.run("systemctl", "start", "it.timer")
+    assert observe(machine).is_elapsed
 
 
 @pytest.mark.slow

@@ -181,7 +181,8 @@ def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
     slow_job = "[Service]\nExecStartPost=env --ignore-signal=TERM /usr/local/bin/slow-job 1000\nTimeoutStopSec=10"
     for machine in cluster.both:
         machine.write(
-            "/etc/systemd/system/dpkg-db-backup.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms"
+            "/etc/systemd/system/dpkg-db-backup.timer.d/soon.conf",
+            "[Timer]\nOnCalendar=*:*:*\nPersistent=yes\nAccuracySec=1ms",
         )
         machine.write("/etc/systemd/system/dpkg-db-backup.service.d/slow.conf", slow_job)
         machine.run_ok("cp /bin/sleep /usr/local/bin/slow-job; systemctl daemon-reload")

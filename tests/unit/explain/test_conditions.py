@@ -239,6 +239,9 @@ EXAMPLES: dict[WarningCode, Example] = {
         status={"services": {WEB: RUNNING, "proc:app": RUNNING}, "dependent_stops": {"proc:app": WEB}},
         documents=make_rule("start-order", resources=["proc:app"], after=[WEB], restart=True),
     ),
+    WarningCode.TIMER_FAILING: Example(
+        documents={f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
+    ),
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),

@@ -1,0 +1,63 @@
+"""The last and the next run of each timer, and the warnings about them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import Condition, WarningCode, format_age
+from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerRun, read_timer_record
+
+
+class TimerStatus(Struct, frozen=True):
+    """A timer that has been started at least once. ``id`` is that of ``service``, or of one of its members."""
+
+    id: str
+    service: str
+    job: str
+    state: str
+    """``waiting`` for the next run, ``running``, ``elapsed`` without a next run, ``stopped``, or ``unknown``."""
+    last_run: TimerRun | None
+    """The last run that has ended, on any node."""
+    running_since_s: int | None
+    """The time of day, in the state ``running``."""
+    next_run_at_s: int | None
+    """The time of day, in the state ``waiting``."""
+
+
+def list_timers(view: ClusterView) -> Iterator[TimerStatus]:
+    for sid, resource in sorted(view.resources.items()):
+        service = view.services[sid]
+        for part_id in resource.part_ids() or [sid]:
+            if not (record := read_timer_record(view.snapshot, part_id)):
+                continue
+            is_up = service.running or any(it.id == part_id and it.state == "running" for it in service.members)
+            states = {
+                "stopped": record.holder is None,
+                "unknown": record.holder != service.node or not is_up,
+                "running": record.running_since_s is not None,
+                "elapsed": record.next_run_at_s is None,
+            }
+            state = next((state for state, applies in states.items() if applies), "waiting")
+            running_since_s = record.running_since_s if state == "running" else None
+            next_run_at_s = record.next_run_at_s if state == "waiting" else None
+            yield TimerStatus(part_id, sid, record.job, state, record.last_run, running_since_s, next_run_at_s)
+
+
+def check_timers(view: ClusterView) -> Iterator[Condition]:
+    """Yield the timers that should run, and whose last run has not succeeded, or that have no next run."""
+    for timer in list_timers(view):
+        sid, run, service = timer.service, timer.last_run, view.services[timer.service]
+        if timer.state == "elapsed":
+            problem = f"{timer.id} has no next run"
+            remedy = f"check its OnCalendar=, and that {timer.job} has no RemainAfterExit=yes"
+            yield Condition(WarningCode.TIMER_FAILING, sid, problem, remedy)
+        if run is None or run.result in {SUCCESS, SKIPPED} or service.requested != "started":
+            continue
+        age = format_age(max(0.0, view.time_of_day_s - run.began_at_s))
+        outcome = "was cut off or has not begun" if run.result == UNKNOWN else f"has failed ({run.result})"
+        problem = f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}, and is not repeated"
+        repeat = f"to repeat the run, use `systemctl start {timer.job}` on {service.node}"
+        yield Condition(WarningCode.TIMER_FAILING, sid, problem, f"see `journalctl -u {timer.job}` there; {repeat}")

@@ -1,0 +1,94 @@
+"""Read a systemd timer and its job, and set the stamp with its last run.
+
+:mod:`hacore.core.documents.timer_records` explains how the stamp moves. All functions raise OSError and ServiceError.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+
+from hacore.core.documents.timer_records import SKIPPED, TimerObservation
+from hacore.core.evidence.units import STOPPED_STATES
+from hacore.core.operations.driver import NoSuchServiceError
+from hacore.services import systemctl
+from hacore.services.systemctl import UnitProperties
+
+STAMPS = Path("/var/lib/systemd/timers")
+_PROPERTIES = (
+    *("ActiveState", "SubState", "Job", "Result", "ConditionResult", "AssertResult"),
+    *("NextElapseUSecRealtime", "ConditionTimestamp", "AssertTimestamp", "ActiveEnterTimestamp"),
+)
+
+
+def require_movable(sid: str, name: str) -> None:
+    """Raise :class:`NoSuchServiceError` unless the timer's stamp alone determines its next run."""
+    (timer,) = systemctl.show(sid, [name], ("Id", "TimersCalendar", "TimersMonotonic", "Persistent"))
+    calendars = re.findall(r"OnCalendar=.*?(?= ;)", timer["TimersCalendar"])
+    if timer["Id"] != name:  # the stamp has the real name
+        raise NoSuchServiceError(f"{sid}: {name} is an alias; use unit:{timer['Id']}")
+    if timer["TimersMonotonic"] or not calendars:
+        # Such a timer counts from an event on one node. Persistent= does not help: it may even silence the timer.
+        problem = "does not run by OnCalendar= alone"
+        lines = ["OnCalendar=", *(calendars or ["OnCalendar=daily"]), "Persistent=true"]
+    elif timer["Persistent"] != "yes":
+        problem, lines = "does not record its last run", ["Persistent=true"]
+    else:
+        return
+    path, text = f"/etc/systemd/system/{name}.d/hacore.conf", r"\n".join(["[Timer]", *lines, ""])
+    command = f"printf '{text}' | install -Dm644 /dev/stdin {path} && systemctl daemon-reload"
+    schedule = "" if calendars else " with your schedule in place of daily"
+    raise NoSuchServiceError(
+        f"{sid}: {name} {problem}, so a move would repeat or skip runs; on every node, run `{command}`{schedule}"
+    )
+
+
+def observe_timer(sid: str, name: str, job_name: str) -> TimerObservation:
+    """Return the state of the timer and its job."""
+    stamp_s = _read_stamp_s(name)  # first, so that the job's state includes the run that has set the stamp
+    timer, job, systemd = systemctl.show(sid, (name, job_name, "init.scope"), _PROPERTIES)
+    is_active = timer["ActiveState"] not in STOPPED_STATES
+    # The timer cannot start a job again that has RemainAfterExit=yes.
+    has_remained = job["SubState"] == "exited"
+    is_job_up = job["ActiveState"] not in STOPPED_STATES and not has_remained
+    return TimerObservation(
+        job=job_name,
+        is_active=is_active,
+        is_elapsed=timer["SubState"] == "elapsed" or (is_active and has_remained),
+        stamp_s=stamp_s,
+        next_run_at_s=_parse_time_s(timer["NextElapseUSecRealtime"]),
+        is_running=is_job_up or job["Job"] not in {"", "0"},
+        began_at_s=_parse_time_s(job["ConditionTimestamp"]),  # each start sets it, even without conditions
+        result=_name_result(job),
+        booted_at_s=_parse_time_s(systemd["ActiveEnterTimestamp"]),
+    )
+
+
+def _name_result(job: UnitProperties) -> str:
+    """Return the result of the last start. ``Result`` ignores one that has ended before its first command."""
+    if job["ConditionTimestamp"] and job["ConditionResult"] == "no":
+        return SKIPPED
+    return "assert" if job["AssertTimestamp"] and job["AssertResult"] == "no" else job["Result"]
+
+
+def _parse_time_s(text: str) -> int:
+    """Return the time of day for a text such as "Mon 2026-01-05 03:00:00 UTC"; 0 for any other text."""
+    found = re.search(r"\S+ \S+(?= UTC)", text)
+    return int(datetime.fromisoformat(f"{found[0]}Z").timestamp()) if found else 0
+
+
+def _read_stamp_s(name: str) -> float:
+    with suppress(FileNotFoundError):
+        return (STAMPS / f"stamp-{name}").stat().st_mtime_ns // 10**6 / 1000
+    return 0.0
+
+
+def write_stamp(name: str, stamp_s: float) -> None:
+    """Set the time of the timer's last run. systemd reads it when the timer starts, unless it is in the future."""
+    STAMPS.mkdir(parents=True, exist_ok=True)
+    stamp = STAMPS / f"stamp-{name}"
+    stamp.touch()
+    os.utime(stamp, (stamp_s, stamp_s))
