@@ -30,7 +30,7 @@ class TimerRun(msgspec.Struct, frozen=True):
     began_at_s: int
     node: str
     result: str
-    """``success``; ``skipped`` by a condition of the job; ``unknown`` if the run was cut off or may not have begun; or
+    """``success``; ``skipped`` by a condition of the job; ``unknown`` if the run may have been cut off or missed; or
     systemd's name of a failure, such as ``exit-code``."""
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
-from hacore.core.documents.timer_records import SKIPPED, TimerObservation
+from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerObservation
 from hacore.core.evidence.units import STOPPED_STATES
 from hacore.core.operations.driver import NoSuchServiceError
 from hacore.services import systemctl
@@ -19,7 +19,7 @@ from hacore.services.systemctl import UnitProperties
 
 STAMPS = Path("/var/lib/systemd/timers")
 _PROPERTIES = (
-    *("ActiveState", "SubState", "Job", "Result", "ConditionResult", "AssertResult"),
+    *("ActiveState", "SubState", "Job", "Type", "Result", "ConditionResult", "AssertResult"),
     *("NextElapseUSecRealtime", "ConditionTimestamp", "AssertTimestamp", "ActiveEnterTimestamp"),
 )
 
@@ -62,15 +62,17 @@ def observe_timer(sid: str, name: str, job_name: str) -> TimerObservation:
         next_run_at_s=_parse_time_s(timer["NextElapseUSecRealtime"]),
         is_running=is_job_up or job["Job"] not in {"", "0"},
         began_at_s=_parse_time_s(job["ConditionTimestamp"]),  # each start sets it, even without conditions
-        result=_name_result(job),
+        result=_name_result(job, is_timer_active=is_active),
         booted_at_s=_parse_time_s(systemd["ActiveEnterTimestamp"]),
     )
 
 
-def _name_result(job: UnitProperties) -> str:
+def _name_result(job: UnitProperties, *, is_timer_active: bool) -> str:
     """Return the result of the last start. ``Result`` ignores one that has ended before its first command."""
     if job["ConditionTimestamp"] and job["ConditionResult"] == "no":
         return SKIPPED
+    if not is_timer_active and job["Result"] == SUCCESS and job["Type"] != "oneshot":
+        return UNKNOWN  # the timer's stop may have ended the job: for other types, SIGTERM counts as a success
     return "assert" if job["AssertTimestamp"] and job["AssertResult"] == "no" else job["Result"]
 
 

@@ -173,6 +173,14 @@ def test_run_that_is_caught_up_on_shows_its_result(
     assert bool(seen.next_run_at_s) != is_elapsed
 
 
+@pytest.mark.parametrize(("kind", "result"), [("oneshot", "signal"), ("simple", "unknown")])
+def test_run_that_a_stop_cuts_off_is_no_success(machine: SystemdMachine, kind: str, result: str) -> None:
+    start_job(machine, f"Type={kind}\n{LONG_JOB}")
+    assert observe(machine).is_running
+    machine.call_resource("stop", SID, {}, None)
+    assert observe(machine).result == result
+
+
 def test_timer_is_elapsed_after_its_last_date(machine: SystemdMachine) -> None:
     write_timer(machine, AT_ONCE, "ExecStart=true")
     machine.call_resource("start", SID, {})
