@@ -14,7 +14,6 @@ from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start
 from hacore_lab.sim.part_faults import ANY
-from hacore_lab.sim.skip_idle import advance
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -70,7 +69,7 @@ def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master
     if changes_master:
         cluster.sim.kill(cluster.get_daemon(cluster.operator.find_master(), "crm"))
     cluster.sim.nodes["n3"].hanging.add(OTHER)
-    advance(cluster.sim, cluster.sim.timing.failure_memory_s + 60)
+    cluster.sim.run(45)
     assert cluster.boot_numbers() == [2, 1, 1]
     warning = cluster.find_warning(WarningCode.NODE_HANGING, "n3")
     assert "n3 is not fenced, because n1 has had the same fault" in warning
