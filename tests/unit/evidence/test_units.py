@@ -104,6 +104,11 @@ def test_stop_ends_other_triggers_unless_they_only_need_the_machine(between: str
     assert {*list_parts("db.service", links)} == {"db.service", *stopped}
 
 
+def test_service_that_starts_with_the_unit_and_wants_it_is_a_part() -> None:
+    links = BACKUP | {"dump.service": UnitLinks(started_by=("db.service",))}
+    assert list_parts("db.service", links) == ["db.service", "dump.service"]
+
+
 def test_instances_of_one_target_are_no_parts_of_each_other() -> None:
     """Each of Ceph's daemons wants the target for which it is enabled."""
     names = ("mon@a.service", "mon@b.service")
@@ -183,6 +188,11 @@ def test_start_is_pending_until_its_timeout(unit: Unit, read_s: float, state: st
     found = judge("unit:it", [Units([unit], start_timeout_s=60)])
     assert (found.state, PendingStart() in found.observations) == (state, state == "running")
     assert not record_stop_failure(unit).starting_since_s
+
+
+def test_pending_start_does_not_hide_a_failed_stop() -> None:
+    found = find(replace(INACTIVE, state="activating"), after_failed_stop(SCRIPT))
+    assert "systemctl reset-failed it.service" in found.ended.reason
 
 
 def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
