@@ -128,8 +128,6 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
     never_healthy: set[tuple[str, str]] = set()
     """The same, but also after a restart."""
-    failing_parts: set[tuple[str, str]] = set()
-    """Groups, each with a part whose starts fail as long as it is optional."""
     driver_calls: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
     """By ``start`` or ``stop``, node, service and part: how often hacore has tried that."""
     failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -144,15 +142,10 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
         return [part for part in list_parts(sid) if part not in down] if self.is_running(node, sid) else []
 
     def answers(self, node: str, sid: str, part: str = "") -> bool:
-        """Whether a health check of the service, or of one part, passes. The former needs no optional part."""
+        """Whether a health check of the service, or of one part, passes."""
         running, silent = self.running_parts(node, sid), self.hung | self.never_healthy
-        parts = [part] if part else [it for it in list_parts(sid) if not self._is_optional(sid, it)]
+        parts = [part] if part else list_parts(sid)
         return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
-
-    def _is_optional(self, sid: str, part: str) -> bool:
-        with suppress(TypeError, KeyError):
-            return part != sid and part.partition(":")[2] in self.store[RESOURCES].value[sid]["optional_members"]
-        return False
 
     def _set_running_parts(self, node: str, sid: str, parts: Collection[str]) -> None:
         self.stopped_timers.discard((node, sid))
@@ -178,8 +171,6 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
 
     def start(self, node: str, sid: str, part: str) -> None:
         """Start a service or one of its parts. The start of a group that fails does so at its last part."""
-        if (sid, part) in self.failing_parts and self._is_optional(sid, part):
-            return
         is_last = part == list_parts(sid)[-1]
         is_failing = sid in self.failing or (node, sid) in self.missing_images
         if not (is_last and (is_failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):

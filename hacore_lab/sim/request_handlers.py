@@ -573,7 +573,8 @@ class RequestHandler:
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.sim.checker.on_workers_ended(lrm)
-        lrm.supervision.forget_all()
+        assert isinstance(lrm.supervision, SimulatedSupervision)
+        lrm.supervision.cancel()
         node.survivors |= sids & node.running & services.uncontained
         node.pending_writes |= sids & node.running & services.on_shared_storage
         self._retransmit_later(node)

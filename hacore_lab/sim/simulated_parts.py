@@ -8,9 +8,10 @@ from math import inf
 
 from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
-from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose, RowFired
+from hacore.core.operations.driver import Part
+from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose
 from hacore.core.protocol.table import Table
-from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision
+from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision, Supervisor
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
@@ -43,16 +44,13 @@ class SimulatedSupervision(Supervision):
         self.tasks: dict[int, PartTask] = {}
         """Those that have not ended, by their number among the node's operations."""
 
-    def adapt(self, part: PartMachine) -> PartMachine:
-        return use_table_stepper(part)
+    def make_part(self, supervisor: Supervisor, part: Part) -> PartMachine:
+        return use_table_stepper(PartMachine(supervisor, part))
 
-    def record_row(self, fired: RowFired) -> None:
-        if fired.target != fired.state:
-            self._sim.log(self._lrm, fired.row)
-
-    def forget_all(self) -> None:
+    def cancel(self) -> None:
+        """End all tasks and checks, for a kill."""
         self.tasks.clear()
-        super().forget_all()
+        self.retain(None)
 
     # ------------------------------------------------------------------------------------------------------- tasks
 
@@ -60,7 +58,6 @@ class SimulatedSupervision(Supervision):
         sid = task.job.sid
         for number, earlier in [*self.tasks.items()]:
             if (earlier.job.sid, earlier.part, earlier.kind) == (sid, task.part, "monitor"):
-                earlier.is_done = True
                 del self.tasks[number]
         is_brief = task.kind == "monitor" or (task.kind == "stop" and sid not in self._node.running)
         if is_brief and not (self.tasks or self._find_delay_s(task)):
@@ -98,8 +95,7 @@ class SimulatedSupervision(Supervision):
         self._node.operations.discard(number)
         self.tasks.pop(number, None)
         self._run(task)
-        if not self._wake_worker(task.job.sid) and task.kind != "monitor":
-            self.give_notice(task.job.sid)
+        self._wake_worker(task.job.sid)
 
     def _run(self, task: PartTask) -> None:
         sid, node = task.job.sid, self._node
@@ -113,12 +109,10 @@ class SimulatedSupervision(Supervision):
                 self._sim.log(self._lrm, f"STARTS {sid}")
             self._sim.checker.on_service_running(node, sid)
 
-    def _wake_worker(self, sid: str) -> bool:
-        workers = [worker for worker in self._node.workers if worker.machine.job.sid == sid]
-        for worker in workers:
-            if worker.resume:
+    def _wake_worker(self, sid: str) -> None:
+        for worker in self._node.workers:
+            if worker.resume and worker.machine.job.sid == sid:
                 self._sim.schedule(self._sim.rng.uniform(0, 0.05), worker.resume)
-        return bool(workers)
 
     # ----------------------------------------------------------------------------------------------------- notices
 
@@ -131,14 +125,9 @@ class SimulatedSupervision(Supervision):
 
     def list_hanging(self) -> list[str]:
         """Return STATE_DISK if that hangs, and the services whose worker waits for a task that never ends."""
-        endless = [task for task in self.tasks.values() if self._find_delay_s(task) == inf]
+        endless = {task.job.sid for task in self.tasks.values() if self._find_delay_s(task) == inf}
         working = {worker.machine.job.sid for worker in self._node.workers} if endless else set()
-        awaited = {task.job.sid for task in endless if self._is_awaited(task)}
-        return sorted((awaited & working) | (self._node.hanging & {STATE_DISK}))
-
-    def _is_awaited(self, task: PartTask) -> bool:
-        supervisor = self.services.get(task.job.sid)
-        return supervisor is None or supervisor.is_ending or task.part not in supervisor.service.optional
+        return sorted((endless & working) | (self._node.hanging & {STATE_DISK}))
 
     # ----------------------------------------------------------------------------------------------- health checks
 

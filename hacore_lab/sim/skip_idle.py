@@ -76,17 +76,6 @@ def _awaits_failed_check(sim: Simulator) -> bool:
     )
 
 
-def _retries_part(sim: Simulator) -> bool:
-    """Whether an optional part of a group may be in a pause after a failure."""
-    return any(
-        part.is_optional and part.state != "running"
-        for node in sim.nodes.values()
-        for process in node.daemons.values()
-        for group in process.supervision.services.values()
-        for part in group.parts
-    )
-
-
 def _daemon_states(daemons: Any) -> Any:
     return {kind: (process.number, process.machine.public_state) for kind, process in daemons.items()}
 
@@ -107,7 +96,6 @@ def longest_timer_s(sim: Simulator) -> float:
     waits_s: tuple[float, ...] = (
         *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
         timing.max_start_pause_s if has_pauses else 0.0,
-        timing.max_start_pause_s + timing.monitor_s if _retries_part(sim) else 0.0,
         timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
         timing.crash_window_s + timing.max_start_pause_s + timing.search_s if status.get("crash_loops") else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,

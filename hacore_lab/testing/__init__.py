@@ -63,7 +63,7 @@ class ServiceCalls:
             service.start_alone(service.parts[0])
             return
         supervisor = self._supervise(service)
-        self._wait(supervisor.change(service.stop_part, service.start_part))
+        self._wait(supervisor.change(stop=service.stop_part, start=service.start_part))
         if (failed := supervisor.find_failed()) and failed.problem:
             with suppress(ServiceError):
                 self._wait(supervisor.stop(None))
@@ -80,7 +80,7 @@ class ServiceCalls:
     def list_side_effects(self, sid: str, config: Config) -> list[str]:
         """End the start as a worker's probe does, and return what has appeared meanwhile and would be a warning."""
         service = self._open(sid, config)
-        appeared = service.update_side_effects(service.observe(Context()).list_starting())
+        appeared = service.update_side_effects(service.observe(Context()).parts)
         if appeared is None:
             raise ServiceError(f"{sid}: its side effects cannot be examined")
         return list_unexplained(appeared, service.footprints.holds, ())

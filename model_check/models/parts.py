@@ -1,10 +1,10 @@
-"""A model of the part table: one service on one node, with two required parts and an optional one between them.
+"""A model of the part table: one service on one node, with three parts.
 
 The cluster model takes a service as one thing, and relies on its worker for one claim: a service that is reported as
 ended has ended. This model shows that the part table keeps the claim.
 
-Starts and stops take time, fail, and outlast the worker's request. A monitor may err or report a failure at any time,
-and may miss a part that has a record. The LRM may forget all states at any time, as a new process does. Assumed are
+Starts and stops take time, fail, and may outlast the request. A monitor may err or report a failure at any time, and
+may miss a part that has a record. The LRM may forget all states at any time, as a new process does. Assumed are
 only that a monitor finds a part that was started by hand, that a stop which succeeds has ended its part, and that a
 part has one task at a time.
 """
@@ -19,11 +19,9 @@ from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import part_table as protocol
 from model_check.language.expr import any_of, every, implies, ite, some
 from model_check.language.model import BOOL, TRUE, Context, Domain, Enum, Expr, Field, Model
-from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, add_rows, unknown_if
+from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, add_rows, unknown_if
 
 PART = Domain("Part", 3)
-OPTIONAL = 1
-"""The position of the optional part."""
 EVENT = Enum("event", ("none", "running", "starting", "absent", "broken", "unclear", "done", "failed", "refused"))
 
 FIELDS = (
@@ -52,7 +50,7 @@ def build_part_model(table: Table = protocol.PART) -> Model:
 
 
 def _has_ended(c: Context, p: Expr) -> Expr:
-    has_ended: Expr = c.part[p].isin(*sorted(protocol.ENDED_STATES))
+    has_ended: Expr = c.part[p] == "stopped"
     return has_ended
 
 
@@ -69,8 +67,8 @@ def _any_later(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
     return some(PART, lambda q: _precedes(p, q) & holds(q))
 
 
-def _any_earlier_required(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
-    return some(PART, lambda q: _precedes(q, p) & (q != OPTIONAL) & holds(q))
+def _any_earlier(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
+    return some(PART, lambda q: _precedes(q, p) & holds(q))
 
 
 def _is_up(c: Context, p: Expr) -> Expr:
@@ -78,30 +76,20 @@ def _is_up(c: Context, p: Expr) -> Expr:
     return is_up
 
 
-def _is_order_broken(c: Context, p: Expr) -> Expr:
-    """Whether a later part runs that must have ended before this one starts or stops."""
-    return _any_later(p, lambda q: _may_run(c, q) & ((c.request == "end") | ((p != OPTIONAL) & (q != OPTIONAL))))
-
-
 def _build_semantics() -> TableSemantics:
     def event(*names: str) -> Callable[..., Expr]:
         return lambda c, p: c.event[p].isin(*names)
 
-    def have_later_ended(c: Context, p: Expr) -> ThreeValued:
-        have_all = ~_any_later(p, lambda q: ~_has_ended(c, q))
-        have_required = (p == OPTIONAL) | ~_any_later(p, lambda q: (q != OPTIONAL) & ~_has_ended(c, q))
-        return ThreeValued(have_all | ((c.request == "run") & have_required), have_all)
-
     def start(c: Context, p: Expr) -> None:
         c.when(c.task[p] == "none")
         c.task[p] = "start"
-        lacks_earlier = _any_earlier_required(p, lambda q: ~c.record[q])
-        c.wrong_order = (c.request != "run") | lacks_earlier | _is_order_broken(c, p)
+        lacks_earlier = _any_earlier(p, lambda q: ~c.record[q])
+        c.wrong_order = (c.request != "run") | lacks_earlier | _any_later(p, partial(_may_run, c))
 
     def stop(c: Context, p: Expr) -> None:
         c.when(c.task[p] == "none")
         c.task[p] = "stop"
-        c.wrong_order = (c.request == "none") | _is_order_broken(c, p)
+        c.wrong_order = (c.request == "none") | _any_later(p, partial(_may_run, c))
 
     def take_event(c: Context, target: str, p: Expr) -> str:
         c.event[p] = "none"
@@ -112,7 +100,7 @@ def _build_semantics() -> TableSemantics:
         state_field="part",
         params={"p": PART},
         facts={
-            protocol.SEEN_RUNNING: event("running", "starting"),
+            protocol.SEEN_RUNNING: event("running"),
             protocol.SEEN_STARTING: event("starting"),
             protocol.SEEN_ABSENT: event("absent"),
             protocol.SEEN_BROKEN: event("broken"),
@@ -121,16 +109,16 @@ def _build_semantics() -> TableSemantics:
             protocol.UNHEALTHY: lambda c, p: unknown_if(c.record[p]),
             protocol.RECORDED: lambda c, p: c.record[p],
             protocol.ACTION_DONE: event("done"),
-            protocol.ACTION_FAILED: event("failed", "refused"),
+            protocol.ACTION_FAILED: event("failed"),
             protocol.START_REFUSED: event("refused"),
             protocol.RUN_REQUESTED: lambda c, p: c.request == "run",
             protocol.END_REQUESTED: lambda c, p: c.request == "end",
-            protocol.EARLIER_READY: lambda c, p: unknown_if(~_any_earlier_required(p, lambda q: ~_is_up(c, q))),
-            protocol.EARLIER_DOWN: lambda c, p: _any_earlier_required(
+            protocol.EARLIER_READY: lambda c, p: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
+            protocol.EARLIER_DOWN: lambda c, p: _any_earlier(
                 p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))
             ),
-            protocol.LATER_ENDED: have_later_ended,
-            protocol.PAUSED: lambda c, p: UNKNOWN,
+            protocol.LATER_ENDED: lambda c, p: ~_any_later(p, lambda q: ~_has_ended(c, q)),
+            protocol.TRIED: lambda c, p: UNKNOWN,
         },
         effects={protocol.START_PART: [ActionOutcome("", start)], protocol.STOP_PART: [ActionOutcome("", stop)]},
         on_enter=take_event,

@@ -22,11 +22,11 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 80,
-    "options": 239,
+    "options": 237,
     "settings of a service": 12,
     "settings of the cluster": 15,
     "settings of the timing": 23,
-    "codes": 127,
+    "codes": 126,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
     "trusted lines, rounded up to hundreds": 13_600,

@@ -23,7 +23,7 @@ from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.machine.fence_devices import identify_target
-from hacore.core.documents.checks import validate_checks, validate_optional_members
+from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.node_reports import describe_doubtful_start
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.rules import (
@@ -79,8 +79,6 @@ def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
             raise InvalidInputError(str(problem)) from None
     if has_changed("health", "member_health"):
         validate_checks(sid, new)
-    if has_changed("config", "optional_members"):
-        validate_optional_members(sid, new)
 
 
 def _check_documents(revision: Revision, locate: Locator) -> None:

@@ -21,7 +21,7 @@ from msgspec.structs import fields
 
 from hacore.admin.api.arguments import convert_argument
 from hacore.admin.machine.first_documents import TIMING_NAMES
-from hacore.core.documents.checks import Check, validate_checks, validate_optional_members
+from hacore.core.documents.checks import Check, validate_checks
 from hacore.core.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
@@ -40,7 +40,7 @@ from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
 
-SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", "optional_members", "holds")
+SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 SETTING_TYPES = {
     **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},
@@ -212,7 +212,6 @@ def _parse_service(sid: str, entry: JSON) -> Resource:
         check_sid(sid)
         resource = msgspec.convert({"node": "", **table}, Resource)
         validate_checks(sid, resource)
-        validate_optional_members(sid, resource)
     with locate("services", sid, "config"):
         validate(sid, resource.config)
     return resource

@@ -33,7 +33,7 @@ from hacore.core.errors import (
 from hacore.core.manager.dry_run import find_move_rejection, plan
 from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
 from hacore.core.manager.round_state import NodeObservations, RoundState
-from hacore.core.protocol.requests import WHOLE, Health, Snapshot
+from hacore.core.protocol.requests import Health, Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 
 MOVE_TIMEOUT_S = 600.0
@@ -114,7 +114,7 @@ def _read_view(cluster: StoreConnection) -> ClusterView:
 
 
 def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
-    """Whether the service runs on the node with all required members, and no health check is failing or starting."""
+    """Whether the service runs on the node with all its members, and no health check is failing or starting."""
     record, lrm = view.manager.services.get(sid), view.lrms[node]
     if record is None or sid not in view.resources or (record.state, record.node) != ("started", node):
         return False
@@ -172,8 +172,6 @@ class _Tour:
         self._cluster = dataclasses.replace(cluster, on_progress=report)
         self._sids, self._home, self._timeout_s = sids, home, timeout_s
         self._down_since_s: float | None = None
-        self._idle_parts = set[str]()
-        """The optional members that did not work before the drill either."""
         self._dependents: list[str] = []
         """The other services that each move restarts, if they worked before the drill."""
 
@@ -181,8 +179,6 @@ class _Tour:
         """Return the moves. The last one is the return."""
         moves = []
         self._dependents = _list_working_dependents(view, self._sids)
-        for sid in (*self._sids, *self._dependents):
-            self._idle_parts |= _find_unready_parts(view, sid, view.services[sid].node).keys() - {WHOLE}
         with _suspend_settings(self._cluster, _list_moving_settings(view, self._sids)):
             try:
                 for node in targets:
@@ -296,13 +292,11 @@ class _Tour:
             yield f"the dependent {sid} is not ready ({reason})"
 
     def _check_visit(self, before: ClusterView, view: ClusterView, sid: str, node: str) -> Obstacles:
-        """Yield the parts that do not work yet, even optional ones. Fails for a failure there since ``before``."""
+        """Yield the parts that do not work yet. Fails for a failure there since ``before``."""
         problem = view.lrms[node].problems.get(sid)
         if problem and problem != before.lrms[node].problems.get(sid):
             raise OperationFailedError(problem.reason)
         for part, health in _find_unready_parts(view, sid, node).items():
-            if part in self._idle_parts:
-                continue
             subject = part or sid
             text = f"{subject} on {node}: {health.state}: {health.reason}".removesuffix(": ")
             if health.state not in {STARTING, "waiting"}:

@@ -27,10 +27,7 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/api.md."""
 TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (
-    *(*SERVICE_SETTINGS, *TYPE_SETTINGS, "optional_members"),
-    *("settings", "secrets", "health", "member_health", "holds"),
-)
+_OPTION_NAMES = (*SERVICE_SETTINGS, *TYPE_SETTINGS, "settings", "secrets", "health", "member_health", "holds")
 
 
 def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
@@ -52,15 +49,9 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     try:
         # As the nodes will read them: a tuple becomes a list.
         changed = json.loads(json.dumps({"config": config, **_change_checks(resource, options)}))
-        return msgspec.convert({**dump(_drop_former_members(resource, config)), **options, **changed}, Resource)
+        return msgspec.convert({**dump(resource), **options, **changed}, Resource)
     except (msgspec.ValidationError, TypeError, UnicodeEncodeError) as problem:
         raise ArgumentError(f"invalid option: {problem}") from None
-
-
-def _drop_former_members(resource: Resource, config: dict[str, JSON]) -> Resource:
-    """Return the resource without the optional members that the new configuration lacks."""
-    names = {part.partition(":")[2] for part in replace(resource, config=config).part_ids()}
-    return replace(resource, optional_members=[name for name in resource.optional_members if name in names])
 
 
 def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSON]:

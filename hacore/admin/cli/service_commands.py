@@ -41,12 +41,6 @@ def _parse_value(value: str) -> Any:
         return value
 
 
-def _parse_member_names(_: click.Context, __: click.Parameter, text: str | None) -> list[str] | None:
-    if text is None:
-        return None
-    return [member.rpartition(":")[2] for member in text.replace(",", " ").split()]
-
-
 def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the option for a setting of services. Its value is None unless it is given."""
     setting, flag = declared.setting, declared.name.replace("_", "-")
@@ -69,12 +63,6 @@ _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
         metavar="SERVICE,...",
         callback=lambda _, __, text: text and [member.strip() for member in text.split(",")],
         help="All members, in start order (groups only).",
-    ),
-    click.option(
-        "--optional-members",
-        metavar="NAME,...",
-        callback=_parse_member_names,
-        help='All members whose failure leaves the others running; "" for none (groups only).',
     ),
     click.option(
         "--holds",

@@ -168,8 +168,7 @@ def _member_lines(sid: str, service: ServiceStatus, was: str) -> Iterator[tuple[
     for number, member in enumerate(service.members, 1):
         exits = f"unexpected exits: {member.exits}" if member.exits else ""
         place = f"{number} of {len(service.members)} in {sid}"
-        role = "optional" if member.optional else ""
-        yield "member", member.id, place, was + member.state, _format_health(member, was), exits, role
+        yield "member", member.id, place, was + member.state, _format_health(member, was), exits
 
 
 def _is_healthy(member: PartStatus) -> bool:
@@ -177,7 +176,7 @@ def _is_healthy(member: PartStatus) -> bool:
 
 
 def _format_exits(service: ServiceStatus) -> str:
-    """Return the exits of the service, and those of its members. Optional members do not count for the service."""
+    """Return the exits of the service, and those of its members."""
     counts = [str(service.exits)] if service.exits else []
     counts += (f"{member.exits} of {member.id}" for member in service.members if member.exits)
     return f"unexpected exits: {', '.join(counts)}" if counts else ""

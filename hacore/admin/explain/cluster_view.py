@@ -12,7 +12,6 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
@@ -51,7 +50,6 @@ from hacore.core.documents.schema import (
     member_key,
     members_of,
     resources_of,
-    select_optional,
     settings_of,
     status_of,
     timing_or_default,
@@ -144,14 +142,13 @@ class PartStatus(Struct, frozen=True):
     id: str
     exits: int
     state: str
-    """``running``, ``waiting`` for an earlier part or for the end of its start, ``stopping``, ``stopped``, ``unknown``.
-    While its group runs without it, also ``failed``, or ``stuck`` if it cannot be stopped."""
+    """``running``, ``stopping``, ``stopped``, ``unknown``, ``failed``, ``stuck`` if it cannot be stopped, or
+    ``waiting``: for an earlier part, for the end of its start, or as a new member for the restart of its group."""
     health: str | None
     """As for a service."""
     health_reason: str | None
     problem: str | None = None
-    """Why an optional part has failed, is stuck, or cannot be monitored."""
-    optional: bool = False
+    """Why it has failed, is stuck, or cannot be monitored."""
 
 
 class ServiceStatus(Struct, frozen=True):
@@ -477,10 +474,12 @@ class ClusterView:
             replica_wait = checks.explain_replica_wait(sid, manager)
             part_ids = resource.part_ids() if resource else ()
             evidence = self.find_evidence(sid)
-            new_parts = _describe_new_parts(resource, lrm.versions.get(sid, 0))
-            report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, new_parts | parts)
-            optional = select_optional(part_ids, resource.optional_members if resource else ())
-            members = [_build_part(part, exits[member_key(sid, part)], record, *report) for part in part_ids]
+            new_parts = _find_new_parts(resource, lrm.versions.get(sid, 0))
+            report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, parts)
+            members = [
+                _build_part(part, exits[member_key(sid, part)], record, *report, is_new=part in new_parts)
+                for part in part_ids
+            ]
             services[sid] = ServiceStatus(
                 state=record.state or None,
                 node=record.node,
@@ -499,7 +498,7 @@ class ClusterView:
                 problem="; ".join(filter(None, self.problems.get(sid, ()))) or None,
                 last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
                 exits=exits[sid],
-                members=[replace(part, optional=part.id in optional) for part in members],
+                members=members,
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
                 outcome=lrm.results.get(record.request_id),
@@ -660,8 +659,8 @@ _DOWN_STATES = {it: it for it in (WAITING, STOPPING, FAILED, STUCK)} | {UNOBSERV
 
 
 def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
-    """Return the required parts, or WHOLE, that are not known to run."""
-    return {part: health for part, health in parts.items() if health.state in _DOWN_STATES and not health.is_optional}
+    """Return the parts, or WHOLE, that are not known to run."""
+    return {part: health for part, health in parts.items() if health.state in _DOWN_STATES}
 
 
 def _describe_part(part: str, health: Health) -> str:
@@ -670,14 +669,14 @@ def _describe_part(part: str, health: Health) -> str:
     return f"{state}: {health.reason}" if health.reason else state
 
 
-def _describe_new_parts(resource: Resource | None, started_version: int) -> dict[str, Health]:
-    """Return the parts that were added since the group's start as unobserved: its outcome does not cover them."""
+def _find_new_parts(resource: Resource | None, started_version: int) -> set[str]:
+    """Return the parts that were added since the group's start. Its node reports nothing about them."""
     added = resource.added_versions if resource else {}
-    return {part: Health(UNOBSERVED, is_optional=True) for part, version in added.items() if version > started_version}
+    return {part for part, version in added.items() if version > started_version}
 
 
 def _build_part(
-    part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health]
+    part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health], *, is_new: bool
 ) -> PartStatus:
     """Return the status of one part of a group."""
     # Nodes report only parts that have a check or do not run. The others are in the state of their group.
@@ -691,7 +690,8 @@ def _build_part(
     if health and record.state == "started":
         return PartStatus(part, exits, "running", health.state, health.reason or None)
     runs = record.state == "started" and (outcome == "success" or bool(_select_absent(parts)))
-    return PartStatus(part, exits, "running" if runs else "unknown", None, None)
+    state = WAITING if is_new else "running"
+    return PartStatus(part, exits, state if runs else "unknown", None, None)
 
 
 def _explain_unmonitored(

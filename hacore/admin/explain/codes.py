@@ -163,8 +163,6 @@ class WarningCode(StrEnum):
     """The service or a part of it has failed its health check, and is restarted."""
     HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A health check cannot be run."""
-    MEMBER_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """An optional member of the group has failed, and is retried on its node. The others keep running."""
     MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A member cannot be monitored; or it cannot be stopped, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -250,7 +248,7 @@ class WarningCode(StrEnum):
     HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
     """The service has not passed its health check since its start."""
     MEMBER_PENDING = auto(), Subject.SERVICE, Severity.DELAY
-    """A member of the running group has not been started yet."""
+    """A new member waits for the restart of its group."""
     OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
     """An operation outside hacore has locked the service, and no request waits for it."""
     CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE

@@ -281,20 +281,17 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
 
 
 def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield the members without which the group runs."""
+    """Yield the members that cannot be stopped or monitored, and those without which the group runs."""
     for member in service.members:
         subject = f"{member.id} of {sid}"
-        logs = f"see `hacore logs {member.id}`"
-        if member.state == FAILED and member.optional:
-            problem = f"the optional member {subject} has failed on {service.node}, and is retried: {member.problem}"
-            remedy = f"{logs}; a change of its settings needs `hacore restart {sid}`"
-            yield Condition(WarningCode.MEMBER_FAILED, sid, problem, remedy)
-        elif member.problem and member.state != FAILED:
+        if member.problem and member.state != FAILED:
             verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
             problem = f"on {service.node}, {subject} cannot be {verb}: {member.problem}"
-            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, f"hacore keeps trying; {logs}")
+            remedy = f"hacore keeps trying; see `hacore logs {member.id}`"
+            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, remedy)
         elif service.running and member.state != "running":
-            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not started yet")
+            remedy = f"a new member starts with `hacore restart {sid}`"
+            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not started yet", remedy)
 
 
 def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

@@ -241,7 +241,7 @@ class CibConstraints:
         if element.get("node-attribute", "#uname") != "#uname":
             raise UntranslatableError("rule", "hacore has no node attributes", "name the nodes in a rule")
         if not element.parse("influence", parse_flag, True):
-            text = "influence is left out: a failing resource moves the other one; or list it in optional_members"
+            text = "influence is left out: a resource that fails on one node moves the other one, too"
             self._cib.result.differ(element.origin, (), "option", text)
         sets = self._read_sets(element, "role", "started") or [
             self._read_side(element, key, element.get(f"{key}-role", "started")) for key in ("rsc", "with-rsc")

@@ -27,7 +27,7 @@ STORAGE_AGENTS = {
 """A resource that is colocated with one of these joins its group even without an order."""
 DEPENDENCY_TEXTS = {
     "restarts-with": "hacore also restarts {} after a crash of {}",
-    "fails-with": "hacore also keeps {} down while any of {} cannot start; list minor members in optional_members",
+    "fails-with": "hacore also keeps {} down while any of {} cannot start; make minor members services of their own",
     "runs-without": "hacore runs {} also while any of {} is down, and tries other nodes alone after a failed start",
 }
 
@@ -81,7 +81,6 @@ class CibServices:
         """By primitive: itself, and the node checks that it needs, also through other checks."""
         self._off = {each for each in self.parts if each.is_disabled or not self.allowed[each]}
         self.stopped = {each for each in self.parts if self._awaited[each] & self._off}
-        self._optional: set[Primitive] = set()
         self.services: list[ImportedService] = []
         self._names = {each.name for each in self.parts}
         for members in self._form_groups():
@@ -236,14 +235,9 @@ class CibServices:
 
     def _set_options(self, service: ImportedService) -> None:
         members, result = service.members, self._cib.result
-        needed = {primary for _, primary in self._list_edges(*NEEDS)}
-        optional = [member for member in members[1:] if not member.is_critical and member not in needed]
-        self._optional.update(optional)
-        required = [member for member in members if member not in optional]
-        limit = min((member.threshold for member in required if member.threshold), default=0)
+        limit = min((member.threshold for member in members if member.threshold), default=0)
         memory_mib = sum(member.memory_mib for member in members)
         options = {
-            "optional_members": [member.name for member in optional],
             "crash_limit": limit,
             "fence_if_stuck": all(member.fences_if_stuck for member in members),
             "priority": max(member.priority for member in members),
@@ -255,15 +249,18 @@ class CibServices:
             service.table["max_restart"] = 0
         for member in members:
             texts = {}
-            if member in optional and member.threshold:
-                texts["crash-limit"] = "an optional member is restarted however often it crashes"
-            elif member in required and member.threshold != limit:
+            if member.threshold != limit:
                 texts["crash-limit"] = f"it shares the lowest migration-threshold of its group, {limit}"
             if 0 < member.threshold < INFINITY:
                 texts["retries"] = "its migration-threshold bans no node: if none is free, the service restarts"
             if member.fences_if_stuck and not options["fence_if_stuck"]:
                 texts["on-fail"] = "its failed stop does not fence the node, because that of another member must not"
-            if member in required and not member.is_critical and len(self.companions[member]) > 1:
+            if not member.is_critical and len(members) > 1:
+                texts["option"] = (
+                    "critical is left out: its failures can stop and move its whole group, which Pacemaker would leave "
+                    "running; make it a service of its own, with a rule `--together`"
+                )
+            elif not member.is_critical and len(self.companions[member]) > 1:
                 texts["option"] = "critical is left out: its failures move the resources on its node"
             for code, text in texts.items():
                 affected = list_ids(self.companions[member])
@@ -299,12 +296,8 @@ class CibServices:
         chains: list[Edge] = []
         ends: dict[Primitive, Edge] = {}
         for service in self.services:
-            required = [member for member in service.members if member not in self._optional]
-            chains += pairwise(reversed(required))
-            for index, member in enumerate(service.members):
-                ends[member] = required[0], required[-1]
-                if member in self._optional:
-                    chains += ((member, earlier) for earlier in service.members[:index] if earlier in required)
+            chains += pairwise(reversed(service.members))
+            ends |= dict.fromkeys(service.members, (service.members[0], service.members[-1]))
 
         def widen(*bonds: Bond) -> list[Edge]:
             edges = [edge for edge in self._list_edges(*bonds) if {*edge} <= ends.keys()]

@@ -197,7 +197,6 @@ class NodeDuties:
             shared_storage=resource.shared_storage,
             checks=checks,
             follows_upgrade=busy is not None and busy.is_upgrade and busy.is_paused,
-            optional_members=tuple(resource.optional_members),
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
         )
@@ -320,7 +319,6 @@ class NodeDuties:
             resource.config,
             shared_storage=resource.shared_storage,
             is_safe_to_kill=sid in self.resources and resource.is_safe_to_kill(self.settings),
-            optional_members=tuple(resource.optional_members),
             holds=tuple(resource.holds),
             unrelated=self._list_unrelated(sid),
         )

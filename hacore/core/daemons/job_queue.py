@@ -162,6 +162,8 @@ class CrashCounter:
         sid, runs = outcome.sid, outcome.code == "success"
         loop = known = self._changes.get_crash_loop(sid, duties)
         run_s = now_s - self._since_s.setdefault(sid, now_s)
+        # Without the time that its health check needs, a service that is slow to fail would seem stable each time.
+        working_s = run_s - outcome.detection_s
         if has_crashed or outcome.started:
             self._since_s[sid] = now_s
         if has_crashed:
@@ -171,8 +173,7 @@ class CrashCounter:
             loop = changed(loop, is_down=not runs)
         elif outcome.started or (runs and loop.is_down):
             loop = changed(loop, is_down=False)
-        # Without the time that its health check needs, a service that is slow to fail would seem stable each time.
-        elif runs and run_s - outcome.detection_s >= remedies.find_stable_run_s(loop, self._timing):
+        elif runs and is_ready(outcome.health) and working_s >= remedies.find_stable_run_s(loop, self._timing):
             loop = CrashLoop()
         if loop != known and sid in duties.status.services:
             self._changes.crash_loops[duties.status.services[sid].request_id] = loop
@@ -292,8 +293,6 @@ class JobQueue:
         """The jobs that were chosen together with that one."""
         self._confirmed_until_s: dict[str, float] = {}
         """By service: until when the last outcome counts as evidence that the service runs."""
-        self._job_versions: dict[str, int] = {}
-        """By service: the version of the configuration in its last job."""
 
     # ----------------------------------------------------------------------------------------------- outcomes
 
@@ -321,7 +320,6 @@ class JobQueue:
                 self.changes.exits[job.sid] += 1
                 if outcome.failed_member:
                     self.changes.exits[member_key(job.sid, outcome.failed_member)] += 1
-            self.changes.exits.update(member_key(job.sid, member) for member in outcome.failed_optional)
             if outcome.code == "success" and (outcome.started or job.state == "new"):
                 self.changes.versions[job.sid] = job.version
             self._settle_request(job, outcome, duties, now_s)
@@ -483,7 +481,7 @@ class JobQueue:
         if is_awaited:
             is_awaited = is_ready(self.changes.get_health(record.request_id, duties))
         is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
-        is_due = not outcome or restart or is_awaited or is_check_due or (runs and self._has_new_member(sid, duties))
+        is_due = not outcome or restart or is_awaited or is_check_due
         if not is_due or self.workers.is_busy(sid):
             return None
         if self.retries.is_paused(sid, record.request_id, now_s, round_start_s, self.workers):
@@ -505,11 +503,6 @@ class JobQueue:
         is_requested = self.changes.get_version(sid, duties) < duties.resource_or_default(sid).restart_version
         return is_requested and self.node_checks.are_passing(sid)
 
-    def _has_new_member(self, sid: str, duties: NodeDuties) -> bool:
-        """Whether a member was added since the group's last job."""
-        resource, last_version = duties.resource_or_default(sid), self._job_versions.get(sid, 0)
-        return any(last_version < added <= resource.version for added in resource.added_versions.values())
-
     # ---------------------------------------------------------------------------------------- starting workers
 
     def choose_ready_job(self, duties: NodeDuties) -> None:
@@ -530,9 +523,6 @@ class JobQueue:
         self.chosen_job = None
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
-        if job.optional_members:
-            job = replace(job, max_start_pause_s=self.timing.max_start_pause_s)
         self.workers.record_start(job, round_start_s)
         self.stops.record_start(job)
-        self._job_versions[job.sid] = job.version
         return job

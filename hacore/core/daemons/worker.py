@@ -62,7 +62,6 @@ class Worker(StateMachine):
         self.node, self.job = node, job
         self.observation = Observation("stopped")
         self.failed_member = ""
-        self.failed_optional: tuple[str, ...] = ()
         self.is_live = self.moved_away = self.started = self.stopped = self.unlocked = False
 
     def work(self) -> RequestGenerator[Outcome]:
@@ -85,7 +84,6 @@ class Worker(StateMachine):
             failed_member=self.failed_member,
             busy=busy,
             is_absent=is_absent,
-            failed_optional=self.failed_optional,
             side_effects=self.observation.side_effects,
         )
 
@@ -115,7 +113,7 @@ class Worker(StateMachine):
         return self.observation.busy is not None and self.observation.busy.is_upgrade
 
     def _is_crash_looping(self) -> bool:
-        # The repair of an optional member is no exit, and neither is a start that has waited for a health check.
+        # A start that has waited for a health check is no exit.
         is_routine_repair = self.observation.is_repairable and not self.observation.failed_member
         return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
 
@@ -125,11 +123,6 @@ class Worker(StateMachine):
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.observation = yield from ask(Probe(self.job.sid, self.job.config))
-        self.failed_optional += self.observation.failed_optional
-        for member in self.observation.failed_optional:
-            yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": member}))
-        if self.state == "repairing":  # it has failed during the repair of another member
-            yield from self._report_failed_member()
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",

@@ -95,16 +95,9 @@ def get_part_id(sid: str, resource: Resource, name: str) -> str:
     return ids[name]
 
 
-def validate_optional_members(sid: str, resource: Resource) -> None:
-    """Raise InvalidInputError if an optional member does not exist, or no member is required."""
-    optional = {get_part_id(sid, resource, name) for name in resource.optional_members}
-    if optional and optional.issuperset(resource.part_ids()):
-        raise InvalidInputError(f"{sid} needs a member that is not optional, by which hacore judges whether it runs")
-
-
 def is_ready(health: Mapping[str, Health]) -> bool:
-    """Whether all parts that must run do, and have passed their checks. A check that cannot be run delays nothing."""
-    return all(part.is_optional or part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
+    """Whether all parts run, and have passed their checks. A check that cannot be run delays nothing."""
+    return all(part.state in {HEALTHY, UNKNOWN, UNMONITORED} for part in health.values())
 
 
 def is_unmonitored(health: Mapping[str, Health]) -> bool:

@@ -371,7 +371,7 @@ def summarize_health(parts: Mapping[str, Health]) -> Health | None:
     """Return the worst result of the checks, with its member in the reason; None if no check has begun."""
     for state in (UNHEALTHY, STARTING, UNKNOWN, HEALTHY):
         for part, health in parts.items():
-            if health.state == state and (state == UNKNOWN or not health.is_optional):
+            if health.state == state:
                 return Health(state, f"{part}: {health.reason}" if part and health.reason else health.reason)
     return None
 

@@ -28,7 +28,7 @@ heartbeat/*     each node's daemons, for their own node
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
@@ -231,8 +231,6 @@ class ServiceConfig(msgspec.Struct):
     them."""
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
-    optional_members: list[str] = []
-    """The names of the group's members whose failure leaves all other members running."""
     holds: list[str] = []
     """What it holds outside its processes, such as ``container:web``; or NOTHING. A stop waits for their end."""
     dismissed: list[str] = []
@@ -254,7 +252,7 @@ class Resource(ServiceConfig, omit_defaults=True):
     restart_version: int = 0
     """A running service that was started with an older version is restarted."""
     added_versions: dict[str, int] = {}
-    """By the id of a member that was added to an existing group: the first version that has the member."""
+    """By the id of a member that was added to an existing group: the first version that has it. Only for the status."""
     searched_version: int = 0
     """The version for which the master need not search, because of `hacore set --no-check`."""
 
@@ -796,12 +794,6 @@ def dump(value: object) -> JSON:
 def lrm_key(node: str) -> str:
     """The key of a node's LRM status."""
     return f"lrm/{node}"
-
-
-def select_optional(parts: Sequence[str], names: Collection[str]) -> frozenset[str]:
-    """Return the ids of the optional parts. One part stays required, even if the names are meant for other parts."""
-    optional = frozenset(part for part in parts if part.partition(":")[2] in names)
-    return optional.difference(parts[:1]) if optional.issuperset(parts) else optional
 
 
 def member_key(sid: str, member: str) -> str:

@@ -210,35 +210,21 @@ class GroupJudgement(NamedTuple):
     """The verdicts about all parts of a service, in start order. A service that is no group is its only part."""
 
     parts: Sequence[Judgement]
-    position: int
-    """The index of the part that decides the state."""
+    decisive: Judgement
+    """The part that decides the state."""
     running: tuple[str, ...]
 
     @property
-    def decisive(self) -> Judgement:
-        return self.parts[self.position]
-
-    @property
     def state(self) -> State:
-        """The state of the whole: running if all parts are that must, and stopped if all have ended."""
+        """The state of the whole: running if all parts are, and stopped if all have ended."""
         return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
 
-    def list_starting(self) -> list[str]:
-        """Return the parts whose start is in progress."""
-        return [part.sid for part in self.parts if PendingStart() in part.observations]
 
-
-def judge_group(parts: Sequence[Judgement], optional: Collection[str] = ()) -> GroupJudgement:
-    """Return the state of a service from those of its parts, of which at least one is not ``optional``.
-
-    The service can run without its optional parts, but cannot have ended without them.
-    """
-    states = [part.state for part in parts]
-    running = tuple(part.sid for part, state in zip(parts, states, strict=True) if state == "running")
+def judge_group(parts: Sequence[Judgement]) -> GroupJudgement:
+    """Return the state of a service from those of its parts."""
+    running = tuple(part.sid for part in parts if part.state == "running")
     expected = "running" if running else "stopped"
-    counted = [number for number, part in enumerate(parts) if not (running and part.sid in optional)]
-    position = next((number for number in counted if states[number] != expected), counted[0])
-    return GroupJudgement(parts, position, running)
+    return GroupJudgement(parts, next((part for part in parts if part.state != expected), parts[0]), running)
 
 
 def is_being_upgraded(

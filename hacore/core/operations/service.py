@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar, cast
 
-from hacore.core.evidence.observations import Observations, Report, Unknown
+from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     NO,
     YES,
@@ -93,8 +93,6 @@ class Service:
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
-        self.optional: Collection[str] = ()
-        """The ids of a group's optional parts."""
 
     @property
     def part_ids(self) -> list[str]:
@@ -120,7 +118,7 @@ class Service:
         judgements = self._observe_parts(context)
         if all(found.state == "stopped" for found in judgements) and (held := self.observe_declared()):
             judgements = [judge(part.sid, held) for part in self.parts]
-        return judge_group(judgements, self.optional)
+        return judge_group(judgements)
 
     def observe_declared(self) -> Observations:
         """Return what is left of the things that the service has declared."""
@@ -139,26 +137,22 @@ class Service:
         """Whether the part has a start record. That of a plain service is the service's own."""
         return self.host.started.is_part_started(part) if self.is_group else self.host.started.has(self.sid)
 
-    def update_side_effects(self, starting: Collection[str], changing: Collection[str] = ()) -> tuple[str, ...] | None:
+    def update_side_effects(self, found: Sequence[Judgement]) -> tuple[str, ...] | None:
         """Return what has appeared during the starts of the parts; None if that is unknown.
 
-        ``starting`` are the parts whose start is still pending, and ``changing`` those whose start or stop action runs.
+        ``found`` has the verdicts about the parts, which show whether a start is still pending.
         """
-        appeared: set[str] = set()
+        pending = {part.sid for part in found if PendingStart() in part.observations}
         with suppress(ServiceError):
-            for part in self.parts:
-                if part.sid in changing:  # that action writes the footprint
-                    appeared.update(self.footprints.host.read(part).appeared)
-                else:
-                    appeared.update(self.footprints.update(part, is_start_pending=part.sid in starting))
-            return tuple(sorted(appeared))
+            appeared = [self.footprints.update(part, is_start_pending=part.sid in pending) for part in self.parts]
+            return tuple(sorted({name for names in appeared for name in names}))
         return None
 
     def _observe_parts(self, context: Context) -> list[Judgement]:
         judgements = []
         for part in self.parts:
             judgements.append(self._observe_part(part, context))
-            if judgements[-1].state == "stopped" and part.sid not in self.optional:
+            if judgements[-1].state == "stopped":
                 context = context._replace(lacks_prerequisites=True)
         return judgements
 

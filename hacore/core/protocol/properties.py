@@ -71,7 +71,7 @@ ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
 )
 PARTS_KEEP_ORDER = PropertyDeclaration(
     "PartsKeepOrder",
-    "A part starts and stops only on a worker's request: after the start of the required parts before it, and after "
+    "A part starts and stops only on a worker's request: after the start of the parts before it, and after "
     "the end of those after it.",
 )
 NO_OUTDATED_PROMOTION = PropertyDeclaration(

@@ -348,10 +348,6 @@ class Job:
     """Whether the operator has declared that a kill of the service may replace a reset of its node."""
     follows_upgrade: bool = False
     """Whether the service was last found down during a package upgrade, so that its end is no failure."""
-    optional_members: tuple[str, ...] = ()
-    """The names of the group's members whose failure leaves the others running."""
-    max_start_pause_s: float = 0.0
-    """For optional members: the longest pause before a failed start or stop is tried again."""
     holds: tuple[str, ...] = ()
     """What the operator has declared that the service holds, such as ``container:web``."""
     unrelated: tuple[str, ...] = ()
@@ -388,10 +384,8 @@ class Health:
     """The state of a service or a member that has a health check, or of a member that does not run."""
 
     state: str
-    """``starting``, ``healthy``, ``unhealthy``, ``unknown`` if the check cannot be run; ``waiting`` or ``stopped``."""
+    """One of the states in :mod:`hacore.core.documents.checks`."""
     reason: str = ""
-    is_optional: bool = False
-    """Whether the member is optional or new. For its states, see hacore.core.documents.checks."""
 
 
 PACKAGE_UPGRADE = "package upgrade"
@@ -444,8 +438,6 @@ class Outcome:
     """Of a search for second copies: the members of the group that it has found."""
     is_self_reporting: bool = field(default=False, compare=False)
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
-    failed_optional: tuple[str, ...] = ()
-    """The optional members that were found to have failed."""
     side_effects: tuple[str, ...] | None = None
     """The :attr:`Observation.side_effects` of the last probe."""
 
@@ -555,7 +547,7 @@ class Observation:
     state: Literal["running", "stopped", "broken"]
     """``broken``: it has failed, or it was started here and is no longer found; only a stop can show its end."""
     failed_member: str = ""
-    """In a group of which some members run: the first required one that has failed."""
+    """In a group of which some members run: the first that has failed."""
     is_repairable: bool = False
     """Whether :class:`RestartMembers` may be used: see the worker's fact REPAIRABLE."""
     busy: Busy | None = None
@@ -567,8 +559,6 @@ class Observation:
     """Whether a stop for a restart may have left writes, so that the service must not leave the node yet."""
     side_effects: tuple[str, ...] | None = None
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
-    failed_optional: tuple[str, ...] = ()
-    """The optional members whose failure this probe has found."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -591,7 +581,7 @@ class Start(Request[None]):
 class RestartMembers(Start):
     """Stop and start the members of a group as the part table has them due, and leave the others alone.
 
-    ``member`` is the required one that has failed; "" if only optional members need work, or a start is continued.
+    ``member`` is the one that has failed; "" if a start is continued, as after a health check.
     """
 
     member: str

@@ -10,9 +10,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from hacore.core.documents.checks import UNHEALTHY
-from hacore.core.documents.schema import select_optional
 from hacore.core.evidence.health import find_detection_s
+from hacore.core.evidence.observations import Report
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import (
@@ -47,9 +46,8 @@ from hacore.core.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.core.supervision.parts import Supervision, Supervisor, Waiting
+from hacore.core.supervision.parts import RUNNING_JOBS, Supervision, Supervisor, Waiting, select_settings
 
-_RUNNING_JOBS = frozenset({"started", "watch"})
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 
 
@@ -76,7 +74,7 @@ class JobOperations:
             busy = self._find_lock() if found.state != "running" else None
         if busy:
             self._supervision.forget(self._sid)  # the operation may stop and start any part
-            found = replace(found, busy=replace(busy, is_paused=found.state != "running"), failed_optional=())
+            found = replace(found, busy=replace(busy, is_paused=found.state != "running"))
         found = replace(found, is_unflushed=self._host.unflushed.has(self._sid))
         if not job.target:
             return found
@@ -88,12 +86,17 @@ class JobOperations:
         """Return the worker's outcome with the states of the parts. The job's other operations must have ended."""
         supervisor = self._supervision.services.get(self._sid)
         if supervisor is None:
-            return outcome
+            return replace(outcome, is_self_reporting=False)
         if supervisor.has_ended:
             self._supervision.forget(self._sid)
-        # The checks have not begun while the start was pending.
-        detection_s = find_detection_s(supervisor.list_checks().values()) + supervisor.slowest_start_s
-        return replace(outcome, health=self._supervision.report(self._sid), detection_s=detection_s)
+        detection_s = find_detection_s(supervisor.list_checks().values())
+        is_self_reporting = supervisor.service.works_while_alive and not supervisor.list_checks()
+        return replace(
+            outcome,
+            health=self._supervision.report(self._sid),
+            detection_s=detection_s,
+            is_self_reporting=is_self_reporting and outcome.is_self_reporting,
+        )
 
     def add_holder(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
@@ -131,7 +134,7 @@ class JobOperations:
             return Observation("broken")
         service = self._open(self._job.config)
         found = service.observe(Context())
-        side_effects = service.update_side_effects(found.list_starting())
+        side_effects = service.update_side_effects(found.parts)
         if found.state == "running":
             return Observation("running", side_effects=side_effects)
         has_ended = found.state == "stopped" and self._read_record() is None
@@ -147,14 +150,13 @@ class JobOperations:
             found = self._conclude(supervisor, is_recorded=recorded is not None, is_current=self._is_current(config))
         if found.state != "stopped":
             self._adopt(supervisor, config)
-        is_absent = all(part.last_seen.state == "stopped" for part in supervisor.parts)
+        judgements = [part.last_seen for part in supervisor.parts]
+        is_absent = all(judgement.state == "stopped" for judgement in judgements)
         if is_absent and job.config and not self._is_current(config) and self._find_state(job.config) == "running":
             self._host.started.write(self._sid, split_config(job.config)[0])  # it was restarted by hand
-            supervisor.expire_answers()
+            self._supervision.forget(self._sid)
             return (yield from self._probe_unlocked())
-        starting = [part.sid for part in supervisor.parts if part.state == "starting"]
-        changing = [part.sid for part in supervisor.parts if part.state in {"launching", "stopping"}]
-        return replace(found, side_effects=supervisor.service.update_side_effects(starting, changing))
+        return replace(found, side_effects=supervisor.service.update_side_effects(judgements))
 
     def _conclude(self, supervisor: Supervisor, *, is_recorded: bool, is_current: bool) -> Observation:
         """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown.
@@ -163,39 +165,34 @@ class JobOperations:
         because a former part may belong to another service.
         """
         if supervisor.has_ended and (held := supervisor.service.observe_declared()):
-            supervisor.record_answers(held)
+            for part in supervisor.parts:
+                part.record_answer(held)
+                part.advance()
         if supervisor.has_ended:
             return Observation("broken" if is_recorded else "stopped")
-        exits, supervisor.exits = supervisor.exits, []
-        optional = () if self._job.follows_upgrade else tuple(part.sid for part in exits if part.is_optional)
-        failed = supervisor.find_failed()
-        culprit = failed or next((part for part in exits if not part.is_optional), None)
-        is_partly_up = any(part.is_up for part in supervisor.parts)
-        broken = Observation("broken", culprit.name if culprit and is_partly_up else "", failed_optional=optional)
-        whole = supervisor.health.get(WHOLE)
-        if whole and whole.state == UNHEALTHY and supervisor.service.is_group and not failed:
-            supervisor.report_problem(ServiceError(f"{self._sid}: health check failed: {whole.reason}"))
-            return broken
-        can_repair = self._job.state in _RUNNING_JOBS and not self._has_changed
-        if failed:
-            is_repairable = can_repair and is_current and supervisor.is_any_spared(failed)
-            return replace(broken, failed_member=failed.name, is_repairable=True) if is_repairable else broken
-        if can_repair and supervisor.is_any_spared() and supervisor.is_change_due():
-            return replace(broken, is_repairable=True)
-        if self._needs_stop(supervisor) or all(part.has_ended for part in supervisor.required):
-            return broken
-        return replace(broken, state="running")
+        is_first_probe = self._job.state in RUNNING_JOBS and not self._has_changed
+        is_repairable = is_first_probe and supervisor.parts[0].is_up
+        if failed := supervisor.find_failed():
+            member = failed.name if any(part.is_up for part in supervisor.parts) else ""
+            return Observation("broken", member, is_repairable and is_current)
+        if unhealthy := supervisor.explain_unhealthy(WHOLE):
+            supervisor.report_problem(unhealthy)
+            return Observation("broken")
+        if is_first_probe and supervisor.is_start_due():
+            return Observation("broken", is_repairable=is_repairable)
+        return Observation("broken" if self._needs_stop(supervisor) or supervisor.parts[0].has_ended else "running")
 
     def _needs_stop(self, supervisor: Supervisor) -> bool:
-        """Whether a required part is unknown, and a stop may end that. Raises :class:`ServiceError` if it may not."""
-        unknown = [part for part in supervisor.required if part.state == "unknown"]
+        """Whether a part is unknown, and a stop may end that. Raises :class:`ServiceError` if it may not."""
+        unknown = [part for part in supervisor.parts if part.state == "unknown"]
         if self._has_changed and all(part.is_recorded for part in unknown):
             return False  # the outcome must show the repair of the other parts
         for part in unknown:
             # A part that hacore has started is left running. Any other is stopped before its start, so that one node
             # with a faulty agent does not keep the service down.
+            has_agent_answered = any(isinstance(it, Report) for it in part.last_seen.observations)  # or no stop would
             jobs = _LEAVING_JOBS if part.is_recorded else {*_LEAVING_JOBS, "started"}
-            if self._job.state not in jobs or not (part.is_recorded or part.has_agent_answered):
+            if self._job.state not in jobs or not (part.is_recorded or has_agent_answered):
                 raise ServiceError(part.last_seen.explain())
         return bool(unknown)
 
@@ -229,7 +226,7 @@ class JobOperations:
             return
         ports = self._host.list_server_ports() if is_repair and self._job.shared_storage else None
         service = supervisor.service
-        yield from supervisor.change(service.stop_part, partial(self._start_part, service, ports))
+        yield from supervisor.change(stop=service.stop_part, start=partial(self._start_part, service, ports))
 
     def _record_group(self, config: Config) -> None:
         try:
@@ -242,7 +239,7 @@ class JobOperations:
         """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
         try:
             # Its former address or unit may belong to another service.
-            if _select_settings(part) not in map(_select_settings, self._open(self._job.config).parts):
+            if select_settings(part) not in map(select_settings, self._open(self._job.config).parts):
                 raise ServiceError(f"{part.sid}: its change waits for `hacore restart {self._sid}`")
             if server_ports is not None:
                 require_end(part.sid, self._host.observe_storage(self._sid, server_ports, skips_flush=True))
@@ -259,10 +256,10 @@ class JobOperations:
             with self._explain_outdated(config):
                 service = self._open(config)
                 service.add_running_parts(request.config)
-                yield from self._stop_parts(service, request.timeout_s)
+                yield from self._supervision.supervise(service, self._job).stop(request.timeout_s)
             # The instance of a changed configuration may have been started by hand.
             if request.config not in ({}, config) and self._find_state(request.config) in {"running", "broken"}:
-                yield from self._stop_parts(self._open(request.config), request.timeout_s)
+                yield from self._supervise(request.config).stop(request.timeout_s)
             if request.is_for_restart:
                 pass_restart_barrier(self._host, self._job, config, ports)
             else:
@@ -272,9 +269,6 @@ class JobOperations:
             return False
         self._host.started.remove(self._sid)
         return True
-
-    def _stop_parts(self, service: Service, timeout_s: float | None) -> Waiting[None]:
-        yield from self._supervision.supervise(service, self._job).stop(timeout_s)
 
     def flush(self, _: Flush) -> bool:
         """See :class:`Flush`."""
@@ -316,17 +310,10 @@ class JobOperations:
     # ----------------------------------------------------------------------------------------------------- helpers
 
     def _open(self, config: Config) -> Service:
-        service = Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
-        service.optional = select_optional(service.part_ids, self._job.optional_members)
-        return service
+        return Service(self._host, self._sid, config, self._job.holds, self._job.unrelated)
 
     def _supervise(self, config: Config) -> Supervisor:
-        supervisor = self._supervision.supervise(self._open(config), self._job)
-        supervisor.new_parts = ()
-        if not self._is_current(config):
-            with suppress(ServiceError):
-                supervisor.new_parts = {*self._open(self._job.config).part_ids}.difference(supervisor.service.part_ids)
-        return supervisor
+        return self._supervision.supervise(self._open(config), self._job)
 
     def _is_current(self, config: Config) -> bool:
         return config == self._job.config or split_config(config)[0] == split_config(self._job.config)[0]
@@ -365,8 +352,3 @@ class JobOperations:
         if is_requested:
             self.failure = problem
         self._host.report_problem(self._sid, problem)
-
-
-def _select_settings(part: Part) -> tuple[str, Config]:
-    """Return the id of the part, and those of its settings that take effect at a start."""
-    return part.sid, split_config(part.config)[0]

@@ -30,7 +30,7 @@ from hacore.core.documents.node_reports import (
     is_active,
     shorten_reason,
 )
-from hacore.core.documents.schema import Capacity, Usage, dump, select_optional
+from hacore.core.documents.schema import Capacity, Usage, dump
 from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError, ServiceError
 from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem
@@ -340,8 +340,7 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
         began_s, configs = now_s(), _list_configs(duties)
         if began_s >= min(self._all_due_s, self._missing_due_s) or configs != self._configs:
             self._check(duties.node, configs)
-        whole = {sid: resource.config for sid, resource in duties.resources.items()}
-        upgrades = _find_upgrades(LocalHost(self._home, duties.node), whole)
+        upgrades = _find_upgrades(LocalHost(self._home, duties.node), configs)
         self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
         return {**self._missing, **upgrades}
 
@@ -358,14 +357,7 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:
-    """Return the configurations without optional members, whose lacks prevent no start."""
-    configs: dict[str, Config] = {}
-    for sid, resource in duties.resources.items():
-        configs[sid] = resource.config
-        if parts := resource.part_ids():
-            optional = select_optional(parts, resource.optional_members)
-            configs[sid] = {**resource.config, "members": [part for part in parts if part not in optional]}
-    return configs
+    return {sid: resource.config for sid, resource in duties.resources.items()}
 
 
 class SoftdogCollector(Collector[bool]):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -39,7 +40,7 @@ from hacore.core.protocol.requests import (
     run_requests,
 )
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import PartTask, Supervision, Waiting
+from hacore.core.supervision.parts import RUNNING_JOBS, PartTask, Supervision, Waiting
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import drain
 from hacore.node.reports.collectors import make_problem
@@ -60,7 +61,7 @@ class WorkerThread(OperationThread):
 
     def __init__(self, home: Path, job: Job, operate: Callable[[], None]) -> None:
         super().__init__(home, job.sid, operate)
-        self.job, self.began_s, self.news = job, now_s(), threading.Event()
+        self.job, self.news = job, threading.Event()
 
 
 class Workers(LocalHost):
@@ -111,22 +112,19 @@ class Workers(LocalHost):
         return [worker for worker in self._threads if worker.is_alive()]
 
     def list_jobs(self) -> list[Job]:
-        """Return the jobs whose worker, or the task of a part, has not ended."""
-        tasks = [task.job for thread, task in self._tasks.items() if thread.is_alive()]
-        return [*(worker.job for worker in self._list_workers()), *tasks]
+        """Return the jobs of the workers that have not ended."""
+        return [worker.job for worker in self._list_workers()]
 
     def list_hanging(self) -> list[str]:
-        """Return the services whose worker is past its deadline, or waits for a task that is."""
-
-        def is_hanging(worker: WorkerThread) -> bool:
-            seen_s = min(it.seen_s for it in (worker, *self._tasks) if it is worker or is_task_of(worker, it))
-            return max(seen_s, worker.began_s) + _sum_timeouts_s(worker.job) < late_s
-
-        def is_task_of(worker: WorkerThread, thread: OperationThread) -> bool:
-            return thread.sid == worker.sid and thread.is_alive()
-
+        """Return the services whose worker, or the task of a part, is past its deadline."""
+        # The timeouts are added because a plug-in may wait for its commands without any check for a cancellation.
         late_s = now_s() - MAX_SILENCE_S
-        return [worker.sid for worker in self._list_workers() if worker.began_s < late_s and is_hanging(worker)]
+        silent = [it for it in (*self._threads, *self._tasks) if it.seen_s < late_s and it.is_alive()]
+        return [
+            job.sid
+            for job in self.list_jobs()
+            if any(it.sid == job.sid and it.seen_s + _sum_timeouts_s(job) < late_s for it in silent)
+        ]
 
     def follow(self, duties: NodeDuties) -> None:
         """End the moves and health checks that the records no longer call for, and forget former services."""
@@ -142,14 +140,11 @@ class Workers(LocalHost):
         with self._cancelling:
             threads = [it for it in (*self._threads, *self._tasks) if it.has_started]
             threads += self.copy_threads.copy().values()
-            for thread, task in self._tasks.items():  # the start of an optional part may have outlasted its worker
-                if task.kind == "start" and not (task.is_done or thread.cancelled.is_set()):
-                    self.unfinished.setdefault(thread.sid, Start(thread.sid, task.job.config))
             for thread in threads:
                 thread.cancelled.set()
         for worker in self._threads:
             worker.news.set()
-        self.supervision.forget_all()
+        self.supervision.retain(None)
         return threads
 
     def peek_outcomes(self) -> tuple[Outcome, ...]:
@@ -176,10 +171,11 @@ class Workers(LocalHost):
             outcome = undetermined_outcome(job)
         if operations.failure:  # later probes have found only its consequences
             self._problems[job.sid] = make_problem(operations.failure)
-        if outcome.code in {"success", "unknown"} and job.state in {"started", "watch"}:
+        if outcome.code in {"success", "unknown"} and job.state in RUNNING_JOBS:
             with suppress(OSError, RuntimeError):  # the regular checks remain
-                self._exits.watch(job.sid, self.supervision.list_main_pids(job.sid))
-                outcome = replace(outcome, is_self_reporting=self.supervision.is_self_reporting(job.sid))
+                pids = [it.last_seen.list_main_pids() for it in self.supervision.list_parts(job.sid)]
+                self._exits.watch(job.sid, [*chain(*pids)])
+                outcome = replace(outcome, is_self_reporting=all(pids))
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
         if not is_check(job):
@@ -197,12 +193,10 @@ class Workers(LocalHost):
         self._outcomes.append(Outcome("", sid, code, health=self.supervision.report(sid)))
         self._wake()
 
-    def _wake_worker(self, sid: str) -> bool:
-        """Wake the service's worker, and return whether it has one."""
-        workers = [worker for worker in self._threads if worker.sid == sid and worker.is_alive()]
-        for worker in workers:
-            worker.news.set()
-        return bool(workers)
+    def _wake_worker(self, sid: str) -> None:
+        for worker in self._threads:
+            if worker.sid == sid:
+                worker.news.set()
 
     def _handlers(self, job: Job, operations: JobOperations) -> Handlers:
         handlers: Handlers = {
@@ -231,9 +225,8 @@ class Workers(LocalHost):
             answer = handler(request)
             return _await(answer) if isinstance(answer, Generator) else answer
         finally:
-            with self._cancelling:
-                raise_if_cancelled()
-                self.unfinished.pop(sid, None)
+            raise_if_cancelled()
+            self.unfinished.pop(sid, None)
 
     # ------------------------------------------------------------------------------------------ the tasks of parts
 
@@ -257,14 +250,10 @@ class Workers(LocalHost):
         # A late monitor may remove the marks by which the processes of the next start are found.
         for thread in earlier:
             thread.join()
-        try:
-            with self._take_turn() if task.is_routine else nullcontext():
-                raise_if_cancelled()
-                task.run()
-        finally:
-            task.is_done = True
-        if not self._wake_worker(task.job.sid) and task.kind != "monitor":
-            self._give_notice(task.job.sid)
+        with self._take_turn() if task.is_routine else nullcontext():
+            raise_if_cancelled()
+            task.run()
+        self._wake_worker(task.job.sid)
 
     @contextmanager
     def _take_turn(self) -> Iterator[None]:
@@ -305,7 +294,6 @@ def _await(waiting: Waiting[object]) -> object:
 
 
 def _sum_timeouts_s(job: Job) -> float:
-    """Return for how long a plug-in may wait for its commands, which it may do without any check for a cancellation."""
     total_s = job.timeout_s or 0.0
     with suppress(ServiceError):
         for part in list_parts(job.sid, job.config):

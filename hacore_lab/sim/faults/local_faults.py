@@ -20,7 +20,7 @@ from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.faults.truth_checker import MAX_MONITOR_INTERVALS, SAMPLE_INTERVAL_S, list_warnings
-from hacore_lab.sim.faults.workload import GROUP_SID, MEMBER_NAMES
+from hacore_lab.sim.faults.workload import GROUP_SID
 from hacore_lab.sim.part_faults import ANY, OPERATIONS, Operation, Symptom
 from hacore_lab.sim.simulator import Simulator
 
@@ -57,7 +57,7 @@ class LocalFaults(FaultInjector):
             "crash_loop_apart": partial(self._relate, lambda sids: ResourceAffinity(sids, "negative", strict=False)),
             "dependent_stop": partial(self._relate, lambda sids: StartOrder(sids[:1], sids[1:2], restart=True)),
             "failback": partial(self._relate, lambda sids: NodeAffinity(sids[:1], {self.home: 1})),
-            "optional_member": self._add_optional_member,
+            "companion": self._add_companion,
             "crowd": self._add_crowd,
             "unhealthy": lambda: self._change_service(self.sid, health=QUICK_CHECK),
         }
@@ -72,7 +72,7 @@ class LocalFaults(FaultInjector):
             "drain": self._fail_drain,
             "dependent_stop": self._fail_dependent_stop,
             "unhealthy": self._stop_answering_for_good,
-            "optional_member": self._fail_optional_member,
+            "companion": self._fail_companion,
             "crowd": self._fail_crowd,
             "hang": self._hang_home,
             "shared_hang": self._hang_everywhere,
@@ -113,10 +113,12 @@ class LocalFaults(FaultInjector):
         if others and not compile_rules(rules, self.operator.members).infeasible:
             self._write(RULES, dump(rules))
 
-    def _add_optional_member(self) -> None:
-        self._provide_group()
-        self.sid, self.part = GROUP_SID, self.rng.choice(GROUP_PARTS)
-        self._change_service(GROUP_SID, optional_members=[MEMBER_NAMES[GROUP_PARTS.index(self.part)]])
+    def _add_companion(self) -> None:
+        """Add a group, and make a service that must share its node the subject."""
+        self.sid = "ct:exporter"
+        self.operator.configure(GROUP_SID, Resource(self.home, config={"members": [*GROUP_PARTS]}))
+        self.operator.configure(self.sid, Resource(self.home))
+        self._write(RULES, dump({"local": ResourceAffinity([self.sid, GROUP_SID], "positive")}))
 
     def _add_crowd(self) -> None:
         for number in range(CROWD):
@@ -170,9 +172,9 @@ class LocalFaults(FaultInjector):
         self.sim.services.never_healthy |= {(self.home, name_part(self.sid, self.part))}
         return f"{self.sid} does not answer on {self.home}, also after a restart"
 
-    def _fail_optional_member(self) -> str:
-        """Let an operation of the optional member fail. The required ones count as healthy, so they may crash next."""
-        operation, self.sick = self.rng.choice(OPERATIONS), set()
+    def _fail_companion(self) -> str:
+        """Let an operation of the companion fail. Its group counts as healthy, so it may crash next."""
+        operation = self.rng.choice(OPERATIONS)
         text = self._break(ANY, operation)
         return f"{text}; {self.crash(self.sid, self.part)}" if operation == "start" else text
 
@@ -292,7 +294,7 @@ class LocalFaultRun(FaultRun):
             sim.run(sim.timing.monitor_s)
 
     def _count_needless_stops(self) -> dict[tuple[str, str], int]:
-        """Return the stops of each required part that neither the fault, a rule nor the load may touch."""
+        """Return the stops of each part that neither the fault, a rule nor the load may touch."""
         faults, snapshot = self.injector, self.sim.store.read(("",))
         affected = {*faults.sick}
         for rule in rules_of(snapshot).values():
@@ -300,7 +302,7 @@ class LocalFaultRun(FaultRun):
             if not (faults.is_looping and isinstance(rule, ResourceAffinity) and not rule.strict):
                 affected.update(rule.resources, rule.after if isinstance(rule, StartOrder) else ())
         sids = () if settings_of(snapshot).rebalance else self._real.operator.resources.keys() - affected
-        parts = [(sid, part) for sid in sids for part in self._real.list_required_parts(sid)]
+        parts = [(sid, part) for sid in sids for part in list_parts(sid)]
         return {(sid, part): self._real.count_calls("stop", sid, part) for sid, part in parts}
 
     def _check_restart(self) -> str:
@@ -310,8 +312,8 @@ class LocalFaultRun(FaultRun):
         near = [sid for sid in healthy if sid in sim.nodes[faults.home].running]
         if not healthy:
             return ""
-        sid = faults.sid if faults.sid in healthy else self._rng.choice(near or healthy)
-        faults.inject("crash", self._rng, partial(faults.crash, sid, self._rng.choice(real.list_required_parts(sid))))
+        sid = self._rng.choice(near or healthy)
+        faults.inject("crash", self._rng, partial(faults.crash, sid, self._rng.choice(list_parts(sid))))
         limit_s = MAX_MONITOR_INTERVALS * sim.timing.monitor_s
         if not sim.run(limit_s, lambda: real.is_up(sid)) and self.operation.is_needlessly_down(
             self.operation.read_view(), sid

@@ -3,7 +3,7 @@
 Truth is checked all the time (:mod:`hacore_lab.sim.faults.truth_checker`).
 Availability is checked when the faults that end by themselves are over, while the others last.
 Calm is checked for each decision of a master, against the documents that this master has read, and for each
-operation of a worker on a group with optional members, against its job.
+operation of a worker on a group, against its job.
 DependentsFollow is checked with Availability, against the starts that workers have really made.
 
 Rules and memory are interpreted here once more, because the code of placement must not judge itself.
@@ -69,7 +69,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
-from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts
+from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
@@ -311,12 +311,11 @@ class OperationChecker:
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
         real, name = self.real, view.services[sid].node
-        node, parts = self.sim.nodes[name], list_parts(sid)
+        node = self.sim.nodes[name]
         others = [other for other in self.sim.nodes.values() if other is not node]
-        is_unsearched = any(not real.is_healthy(it) or real.cannot_end(it.name, sid, parts) for it in others)
+        is_unsearched = any(not real.is_healthy(it) or real.cannot_end(it.name, sid) for it in others)
         is_spared = self._must_spare(view, sid)
-        # A service that cannot run on its node can leave only when its optional parts have ended, too.
-        is_held = real.cannot_end(name, sid, () if real.can_run(name, sid) else parts)
+        is_held = real.cannot_end(name, sid)
         hangs = "hangs" in real.find_symptoms(name, sid, *OPERATIONS)
         is_faulty = not real.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
         return {
@@ -326,7 +325,7 @@ class OperationChecker:
             WarningCode.NODE_HANGING: is_spared,
             WarningCode.NODE_DEFECTIVE: is_spared and not node.can_work,
             WarningCode.DAEMON_STALLED: is_spared and not node.can_work,
-            WarningCode.NODE_SHUTTING_DOWN: real.cannot_end(name, sid, parts) or bool(node.hanging),
+            WarningCode.NODE_SHUTTING_DOWN: is_held or bool(node.hanging),
             # An LRM cannot release a service that it has failed to stop, so it cannot restart.
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
             WarningCode.WAITS_FOR_NODE: is_faulty,
@@ -362,11 +361,11 @@ class OperationChecker:
         for sid, service in view.services.items():
             if not (service.running and service.members and self.real.is_healthy(self.sim.nodes[service.node])):
                 continue
-            has_faults = not self.real.can_run(service.node, sid, GROUP_PARTS)
-            if has_faults or self.real.cannot_end(service.node, sid, GROUP_PARTS):
+            has_faults = not self.real.can_run(service.node, sid)
+            if has_faults or self.real.cannot_end(service.node, sid):
                 continue
             running = services.running_parts(service.node, sid)
-            if any(part not in running and (sid, part) not in services.failing_parts for part in GROUP_PARTS):
+            if any(part not in running for part in GROUP_PARTS):
                 yield f"{sid} runs only {running}"
 
     def _await_idle(self, end_s: float) -> None:
@@ -510,7 +509,7 @@ class OperationChecker:
             self._check_decision(MasterTransaction(process.machine.snapshot, rows, writes[STATUS]))
 
     def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
-        """Check that no optional member disturbs the others."""
+        """Check that a worker stops no member of a group that works."""
         key, calls = (worker.node, request.sid), self.sim.services.driver_calls
         if isinstance(request, Probe):
             self._forbidden[key] = {call: calls[call] for call in self._list_forbidden_calls(worker)}
@@ -521,14 +520,13 @@ class OperationChecker:
 
     def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
         job: Job = worker.machine.job
-        services, node, sid, optional = self.sim.services, worker.node.name, job.sid, job.optional_members
+        services, node, sid = self.sim.services, worker.node.name, job.sid
         if job.state != "watch" or job.restart or sid in services.hidden:
             return
         checks = worker.root.supervision.health.report(sid)
         passing = [part for part in (*GROUP_PARTS, WHOLE) if checks.get(part, Health("")).state != "unhealthy"]
         working = [part for part in services.running_parts(node, sid) if part in passing]
-        required = {part for part in GROUP_PARTS if part.partition(":")[2] not in optional}
-        if WHOLE in passing and required and required.issubset(working):
+        if WHOLE in passing and len(working) == len(GROUP_PARTS):
             yield from (("stop", node, sid, part) for part in working)
 
     def _check_decision(self, decision: MasterTransaction) -> None:
@@ -550,7 +548,7 @@ class OperationChecker:
                 self.sim.checker.fail(properties.CALM, f"{change} without a reason")
             if new[sid]["state"] != "request_stop" and "an operator" not in reasons:
                 is_drain = new[sid]["state"] == "relocate" and record["node"] in status.maintenance
-                fails = self.real.find_symptoms(record["node"], sid, "stop", parts=list_parts(sid))
+                fails = self.real.find_symptoms(record["node"], sid, "stop")
                 self.disturbances.record_move(sid, is_failing_drain=is_drain and bool(fails))
             entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
             history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
-from hacore.core.documents.schema import RESOURCES
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
@@ -31,37 +28,33 @@ class RealState:
 
     # ----------------------------------------------------------------------------------------------------- services
 
-    def list_required_parts(self, sid: str) -> list[str]:
-        optional = (self.sim.store[RESOURCES].value or {}).get(sid, {}).get("optional_members", ())
-        return [part for part in list_parts(sid) if part.partition(":")[2] not in optional]
-
     def list_missing_parts(self, node: str, sid: str) -> list[str]:
-        """Return the required parts that do not run on the node."""
+        """Return the parts that do not run on the node."""
         running = self.sim.services.running_parts(node, sid)
-        return [part for part in self.list_required_parts(sid) if part not in running]
+        return [part for part in list_parts(sid) if part not in running]
 
     def is_up(self, sid: str) -> bool:
-        """Whether all required parts of the service run."""
+        """Whether all parts of the service run."""
         return any(not self.list_missing_parts(node, sid) for node in self.operator.find_nodes(sid))
 
-    def find_symptoms(self, node: str, sid: str, *operations: Operation, parts: Collection[str] = ()) -> set[Symptom]:
-        """Return how these operations go wrong on the node, for the given parts or else the required ones."""
-        faults, parts = self.sim.services.faults, parts or self.list_required_parts(sid)
+    def find_symptoms(self, node: str, sid: str, *operations: Operation) -> set[Symptom]:
+        """Return how these operations go wrong on the node, for any part of the service."""
+        faults, parts = self.sim.services.faults, list_parts(sid)
         found = (faults.find_symptom(node, sid, part, operation) for part in parts for operation in operations)
         return set(filter(None, found))
 
-    def can_run(self, node: str, sid: str, parts: Collection[str] = ()) -> bool:
-        """Whether no fault keeps the given parts, or else the required ones, from starting and staying up there."""
-        services, parts = self.sim.services, parts or self.list_required_parts(sid)
+    def can_run(self, node: str, sid: str) -> bool:
+        """Whether no fault keeps the service from starting and staying up there."""
+        services, parts = self.sim.services, list_parts(sid)
         crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
         is_missing = (node, sid) in services.missing_images
-        return not (crashes or is_missing or self.find_symptoms(node, sid, "monitor", "start", parts=parts))
+        return not (crashes or is_missing or self.find_symptoms(node, sid, "monitor", "start"))
 
-    def cannot_end(self, node: str, sid: str, parts: Collection[str] = ()) -> bool:
-        """Whether a fault keeps hacore from verifying the end of the given parts, or else of the required ones."""
+    def cannot_end(self, node: str, sid: str) -> bool:
+        """Whether a fault keeps hacore from verifying the end of the service."""
         services = self.sim.services
         is_held = sid in services.stuck or sid in services.leaking or self.sim.nodes[node].has_hanging_mount
-        return is_held or bool(self.find_symptoms(node, sid, "monitor", "stop", parts=parts))
+        return is_held or bool(self.find_symptoms(node, sid, "monitor", "stop"))
 
     def runs_undisturbed(self, sid: str) -> bool:
         """Whether the service runs on a healthy node, and nothing keeps its monitor from confirming that."""

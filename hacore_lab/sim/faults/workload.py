@@ -75,8 +75,7 @@ TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_
 RULE_IDS = ("first", "second", "third", "fourth")
 DISK_SIDS, DEVICES = ("disk:a", "disk:b"), ("sda", "sdb")
 GROUP_SID = "group:parts"
-"""The group with optional members. Its configuration names its members, so the status shows them."""
-MEMBER_NAMES = [part.partition(":")[2] for part in GROUP_PARTS]
+"""A group whose configuration names its members, so the status shows them."""
 REMOVAL_RETRY_S = 3.0
 
 
@@ -102,7 +101,7 @@ class Workload(FaultActions):
             "balance": self._enable_rebalancing,
             "service_setting": self._set_service_setting,
             "cluster_setting": self._set_cluster_setting,
-            "optional": self._break_optional_part,
+            "group": self._crash_member,
         }
         """The kinds that a cluster file can hold. A fault phase begins with those that it has drawn."""
         self.actions |= self.features | {
@@ -123,7 +122,6 @@ class Workload(FaultActions):
         sim, self._is_configured = self.sim, False
         sim.write(MEMBERS, list(sim.nodes))
         sim.write(STATIC_STATS, {})
-        sim.services.failing_parts.clear()
         sim.write(RULES, {id_: rule for id_, rule in (sim.store[RULES].value or {}).items() if id_ not in RULE_IDS})
         for sid, resource in self.operator.resources.items():
             config = {"device": sid} if sid in DISK_SIDS else resource.config
@@ -247,23 +245,16 @@ class Workload(FaultActions):
             return ""
         return self._change_service(sid, version=resource.version + 1, restart_version=resource.version + 1)
 
-    def _provide_group(self) -> Resource:
-        if GROUP_SID not in self.operator.resources:
-            node = self.rng.choice(self.operator.members)
-            self.operator.configure(GROUP_SID, Resource(node, config={"members": [*GROUP_PARTS]}))
-        return self.operator.resources[GROUP_SID]
-
-    def _break_optional_part(self) -> str:
-        """Declare members optional. One of them crashes, and perhaps never starts again."""
-        names, services = self.rng.sample(MEMBER_NAMES, self.rng.randint(1, 2)), self.sim.services
-        self._provide_group()
-        if not (change := self._change_service(GROUP_SID, optional_members=names)):
-            return ""
-        part, is_lasting = GROUP_PARTS[MEMBER_NAMES.index(names[0])], self._flip_coin()
-        services.failing_parts = {(GROUP_SID, part)} if is_lasting else set()
+    def _crash_member(self) -> str:
+        """Let a member of the group crash. The first time, add the group."""
+        if GROUP_SID not in (resources := self.operator.resources):
+            resources[GROUP_SID] = Resource(self.rng.choice(self.operator.members), config={"members": [*GROUP_PARTS]})
+            self._write(RESOURCES, dump(resources))
+            return f"an operator adds {GROUP_SID}"
+        part = self.rng.choice(GROUP_PARTS)
         for node in self.operator.find_nodes(GROUP_SID):
-            services.crash(node, GROUP_SID, part)
-        return f"{change}; {part} fails for good" if is_lasting else f"{change}; {part} crashes"
+            self.sim.services.crash(node, GROUP_SID, part)
+        return f"{part} of {GROUP_SID} crashes"
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""

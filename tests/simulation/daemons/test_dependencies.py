@@ -196,14 +196,13 @@ def test_dependent_keeps_its_memory_even_on_an_overcommitted_node() -> None:
     chain.await_restart()
 
 
-@pytest.mark.parametrize("optional_members", [[], ["server"]])
-def test_crash_of_a_member_restarts_dependents_unless_it_is_optional(optional_members: list[str]) -> None:
+def test_crash_of_a_member_restarts_dependents() -> None:
     cluster = CheckedCluster(APP, group := "group:db")
-    cluster.operator.configure(group, Resource("n2", optional_members=optional_members))
+    cluster.operator.configure(group, Resource("n2"))
     cluster.set_rules(app=StartOrder([APP], [group], restart=True))
     cluster.sim.run(8)
     cluster.sim.services.crash("n2", group, "unit:server")
-    assert cluster.sim.run(15, lambda: not cluster.operator.find_nodes(APP)) != bool(optional_members)
+    cluster.wait_until(15, lambda: not cluster.operator.find_nodes(APP))
     cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
 
 
@@ -262,6 +261,6 @@ def test_rules_hold_among_random_faults(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
-def test_rules_hold_with_optional_members(seed: int) -> None:
-    features = ("requires", "requires", "order", "optional")
+def test_rules_hold_with_a_group(seed: int) -> None:
+    features = ("requires", "requires", "order", "group")
     FaultRun(seed, {APP: "n1"}, fault_kinds=(*features, "crash", "relocate", "power", "kill", "health")).run()

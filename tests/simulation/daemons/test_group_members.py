@@ -1,18 +1,16 @@
-"""Optional members of groups in the simulator."""
+"""Members of groups in the simulator, and a sick service that shares the node of a group."""
 
 import pytest
 
-from hacore.core.documents.schema import Resource
-from hacore.core.supervision import jobs
+from hacore.core.documents.rules import ResourceAffinity
+from hacore.core.documents.schema import RULES, Resource, dump
 from hacore_lab.sim.cluster_state import GROUP_PARTS
-from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.sim.state_checker import ViolationError
-from hacore_lab.trace_check.checker import check_merged
-from hacore_lab.trace_check.reader import merge_traces
-from tests.simulation.daemons.test_health import GROUP, PATIENT_CHECK, SID, TracedCluster
+from hacore_lab.sim.part_faults import ANY, Operation, Symptom
+from tests.simulation.daemons.test_health import GROUP, SID, TracedCluster
 
 ADDRESS, DISK, SERVER = GROUP_PARTS
+EXPORTER = "ct:exporter"
 
 
 class GroupCluster(TracedCluster):
@@ -42,27 +40,42 @@ def cluster() -> GroupCluster:
 
 
 @pytest.mark.thorough
-def test_optional_member_is_retried_with_growing_pauses(cluster: GroupCluster) -> None:
-    cluster.change(GROUP, optional_members=["disk"])
-    cluster.sim.services.failing_parts.add((GROUP, DISK))
-    cluster.sim.services.crash("n2", GROUP, DISK)
-    cluster.sim.run(120)
-    cluster.wait_for_states("running failed running")
-    assert cluster.count("start") == [0, 6, 0]
-    cluster.sim.services.failing_parts.clear()
-    cluster.wait_for_states("running running running")
-    assert [member.exits for member in cluster.show(GROUP).members] == [0, 1, 0]
+@pytest.mark.parametrize(
+    ("operation", "symptom", "where", "moves", "resets"),
+    [
+        ("stop", "fails", "n2", 0, 0),
+        ("start", "fails", ANY, 0, 0),
+        ("start", "times_out", ANY, 0, 0),
+        ("start", "fails", "n2", 1, 0),  # the database follows to where both can run
+        ("start", "hangs", "n2", 1, 1),  # only a reset ends an operation that cannot be killed
+        ("stop", "hangs", "n2", 1, 1),
+    ],
+)
+def test_sick_exporter_delays_no_restart_of_its_database(
+    operation: Operation, symptom: Symptom, where: str, moves: int, resets: int
+) -> None:
+    """The advice in docs/resources.md, for a minor part."""
+    cluster = GroupCluster()
+    sim, services, operator = cluster.sim, cluster.sim.services, cluster.operator
+    operator.configure(EXPORTER, Resource("n2"))
+    sim.write(RULES, dump({"with-database": ResourceAffinity([EXPORTER, GROUP], "positive")}))
+    cluster.wait_until(30, lambda: operator.is_running(EXPORTER, GROUP))
+    sim.run(3)  # until the start is confirmed
+    services.faults.operations[where, EXPORTER, ANY, operation] = symptom
+    services.crash("n2", EXPORTER, EXPORTER)
+    sim.run(12)
+    [node] = operator.find_nodes(GROUP)
+    services.crash(node, GROUP, SERVER)
+    cluster.wait_until(2 * sim.timing.monitor_s, lambda: SERVER in services.running_parts(node, GROUP))
+    sim.run(100)
+    assert cluster.count("start") == [moves, moves, moves + 1]
+    assert cluster.boot_numbers() == [1, 1 + resets, 1]
 
 
-@pytest.mark.thorough
-def test_health_of_an_optional_member_neither_delays_nor_stops_the_others(cluster: GroupCluster) -> None:
-    cluster.change(GROUP, optional_members=["disk"], member_health={"disk": PATIENT_CHECK})
-    cluster.sim.services.never_healthy.add(("n3", f"{GROUP}/{DISK}"))
-    cluster.operator.give_command(f"relocate {GROUP} n3")
-    cluster.wait_for_states("running running running", away_from="n2")
-    cluster.change(GROUP, member_health={"disk": QUICK_CHECK})
-    cluster.wait_until(90, lambda: cluster.count("start") == [1, 5, 1])
-    assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
+def test_new_member_waits_while_its_group_runs(cluster: GroupCluster) -> None:
+    config = {"members": [*GROUP_PARTS, "unit:new"]}
+    cluster.change(GROUP, config=config, version=2, added_versions={"unit:new": 2})
+    cluster.wait_for_states("running running running waiting")
 
 
 def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown(cluster: GroupCluster) -> None:
@@ -75,11 +88,4 @@ def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown(cluster:
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
 def test_members_among_other_faults(seed: int) -> None:
     others = ("hung", "health", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "outage", "upgrade")
-    FaultRun(seed, {"ct:1": "n1"}, fault_kinds=("optional", "optional", *others)).run()
-
-
-@pytest.mark.thorough
-def test_campaign_notices_nodes_that_ignore_the_settings(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "select_optional", lambda *_: frozenset())
-    with pytest.raises(ViolationError, match=r"Calm: .* has no reason to"):
-        FaultRun(5, {"ct:1": "n1"}, fault_kinds=("optional", "restart")).run()
+    FaultRun(seed, {"ct:1": "n1"}, fault_kinds=("group", "group", *others)).run()

@@ -9,7 +9,7 @@ from hacore_lab.sim.faults.local_faults import LocalFaultRun, LocalFaults
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.tracing import untraced
 
-KINDS = [kind for kind in LocalFaults(Simulator(0), (), None).local_kinds if kind != "optional_member"]
+KINDS = [*LocalFaults(Simulator(0), (), None).local_kinds]
 SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed else pytest.mark.thorough) for seed in range(10)]
 
 

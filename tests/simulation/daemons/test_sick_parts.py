@@ -5,31 +5,12 @@ import pytest
 from hacore.core.documents.schema import Resource
 from hacore_lab.sim.part_faults import ANY, Operation, Symptom
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
-from tests.simulation.daemons.test_group_members import ADDRESS, DISK, SERVER, GroupCluster
+from tests.simulation.daemons.test_group_members import ADDRESS, SERVER, GroupCluster
 from tests.simulation.daemons.test_health import GROUP
 
 pytestmark = pytest.mark.thorough
 SYMPTOMS = pytest.mark.parametrize("symptom", ["fails", "times_out", "hangs"])
 SICK = [f"ocf:{number}" for number in range(4)]
-
-
-@SYMPTOMS
-@pytest.mark.parametrize("operation", ["monitor", "start", "stop"])
-@pytest.mark.parametrize("crashing", [ADDRESS, SERVER])
-def test_sick_optional_member_delays_no_restart(crashing: str, operation: Operation, symptom: Symptom) -> None:
-    cluster = GroupCluster()
-    sim, services = cluster.sim, cluster.sim.services
-    cluster.change(GROUP, optional_members=["disk"])
-    services.faults.operations["n2", GROUP, DISK, operation] = symptom
-    services.crash("n2", GROUP, DISK)
-    sim.run(12)
-    services.crash("n2", GROUP, crashing)
-    cluster.wait_until(3 * sim.timing.monitor_s, lambda: {ADDRESS, SERVER} <= {*services.running_parts("n2", GROUP)})
-    sim.run(100)
-    assert cluster.count("start")[::2] == [int(crashing == ADDRESS), 1]
-    assert cluster.boot_numbers() == [1, 1, 1]
-    services.faults.operations.clear()
-    cluster.wait_for_states("running running running")
 
 
 @SYMPTOMS

@@ -80,17 +80,17 @@ def test_failure_ends_the_drill_and_returns_the_services(cluster: ProcessCluster
 
 
 @pytest.mark.slow
-def test_optional_member_must_work_where_it_did_and_a_neighbor_stays(cluster: ProcessCluster) -> None:
-    commands = {"main": "true", "broken": "false", "helper": "test $HACORE_NODE_NAME != node3"}
+def test_each_member_must_work_and_a_neighbor_stays(cluster: ProcessCluster) -> None:
+    commands = {"main": "true", "helper": "test $HACORE_NODE_NAME != node3"}
     config = {name: {"command": f"{command} && exec sleep 1000"} for name, command in commands.items()}
     members, before = [f"proc:{name}" for name in commands], cluster.running_services()
-    group = Resource("node2", config={"members": members, **config}, optional_members=["broken", "helper"])
+    group = Resource("node2", config={"members": members, **config})
     with Cluster.open(cluster.directory) as api:
         cluster.configure({"group:app": group})
         api.start("group:app").wait(MAX_WAIT_S)
-        cluster.wait_for("the helper", lambda: api.status().services["group:app"].members[2].state == "running")
         api.add_rule("apart", ResourceAffinity([WEB, "group:app"], "negative", strict=False))
         moves = api.drill("group:app")[0].moves
         api.remove_rule("apart")
-    assert [(it.node, it.problem[:11]) for it in moves] == [("node1", ""), ("node3", "proc:helper"), ("node2", "")]
+    assert [(it.node, bool(it.problem)) for it in moves] == [("node1", False), ("node3", True), ("node2", False)]
+    assert "proc:helper" in moves[1].problem
     assert cluster.running_services() == before

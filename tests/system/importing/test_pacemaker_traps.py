@@ -101,7 +101,9 @@ TRAPS = {
     "disabled middle member": Trap(group("G", A, DISABLED_B, C), "", LOSS, "A@n2", A_IGNORED),
     "banned last member": Trap(group("G", A, B), ban("B"), LOSS, "A@n2", A_IGNORED),
     "broken last member": Trap(group("G", A, B), "", Fault("broken", "B"), "A", "A down: fails-with"),
-    "broken minor member": Trap(group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1"),
+    "broken minor member": Trap(
+        group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1", "A down: fails-with"
+    ),
     "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
     "threshold on the last node": Trap(
         dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"

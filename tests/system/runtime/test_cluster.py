@@ -111,40 +111,6 @@ def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: Pr
 
 
 @pytest.mark.slow
-def test_broken_optional_member_leaves_the_database_alone(cluster: ProcessCluster, tmp_path: Path) -> None:
-    def list_pids(name: str) -> list[str]:
-        return (tmp_path / name).read_text().split()
-
-    def show(*command: str) -> str:
-        return " ".join(cluster.run_hacore(*command).stdout.split())
-
-    def run(verb: str, *arguments: str) -> None:
-        cluster.run_ok(verb, "group:pbx", *arguments, "--wait", str(MAX_WAIT_S / 2))
-
-    command = "--set={0}.command=echo $$ >> {1}/{0}; test ! -e {1}/{0}.broken && exec sleep 600"
-    settings = [command.format(name, tmp_path) for name in ("sql", "extra")]
-    run("add", "--node=node1", "--members=proc:sql,proc:extra", "--optional-members=extra", *settings)
-    run("start")
-    assert show("status").count("group:pbx") == 1
-
-    (tmp_path / "extra.broken").touch()
-    os.kill(int(list_pids("extra")[0]), signal.SIGKILL)
-    cluster.wait_for("more retries than crash_limit", lambda: len(list_pids("extra")) > 4)
-    assert "member proc:extra 2 of 2 in group:pbx failed" in show("status")
-    assert "proc:extra of group:pbx has failed on node1" in show("why", "waiting", "group:pbx")
-    assert 'hacore_member_running{member="proc:extra",service="group:pbx"} 0' in show("metrics")
-
-    [database] = list_pids("sql")
-    assert Path("/proc", database).exists()
-
-    cluster.run_ok("set", "group:pbx", f"--set=extra.command=echo $$ >> {tmp_path}/fixed; exec sleep 600")
-    assert "old configuration" in show("status")
-    run("restart")
-    assert (len(list_pids("sql")), len(list_pids("fixed"))) == (2, 1)
-    cluster.run_ok("remove", "group:pbx", "--stop")
-
-
-@pytest.mark.slow
 def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: ProcessCluster, tmp_path: Path) -> None:
     """The advice in docs/resources.md, for a part that an operator must be able to stop."""
 

@@ -6,11 +6,9 @@ from collections.abc import Iterator
 from itertools import product
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
-from hacore.core.documents.checks import is_ready
 from hacore.core.operations.driver import Config, join_config, split_config
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.core.supervision import parts
@@ -108,7 +106,6 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     agent.chmod(0o755)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
     monkeypatch.setattr(parts, "RETRY_S", 0.01)
-    monkeypatch.setattr(parts, "start_pause_s", lambda *_: 0.5)
     yield (node := Node(tmp_path))
     for thread in node.workers.cancel():  # or else it would call the agent of the next test
         thread.join()
@@ -305,108 +302,13 @@ def test_slow_start_reports_the_members_that_it_waits_for(node: Node) -> None:
     assert (outcome.code, outcome.health) == ("success", {})
 
 
-# ------------------------------------------------------------------------------------------------ optional members
-
-WITH_EXTRA = make_group("ip", "extra", "db")
-
-
-def run_with_extra(node: Node, state: str, config: Config = WITH_EXTRA, **more: Any) -> tuple[str, str]:
-    """Return the outcome of a job, and the reported state of the optional member; "" if it runs."""
-    outcome = node.run(state, config, optional_members=("extra",), **more)
-    return outcome.code, outcome.health.get("ocf:extra", Health("")).state
-
-
-def test_optional_member_fails_alone(node: Node) -> None:
-    node.write("start-extra", 1)
-    with patch.object(parts, "start_pause_s", return_value=1000):
-        assert run_with_extra(node, "started") == ("success", "failed")
-    assert sorted(node.calls().split(", ")) == ["start db", "start extra", "start ip", "stop extra"]
-    assert (run_with_extra(node, "watch"), node.calls()) == (("success", "failed"), "")
-    (node.home / "start-extra").unlink()
-    node.workers.supervision.forget(SID)  # ends the pause, as a new LRM does
-    assert (run_with_extra(node, "watch"), node.calls()) == (("success", ""), "start extra")
-    node.set_running("ip", "db")
-    node.workers.supervision.forget(SID)
-    assert run_with_extra(node, "watch", crash_looping=True) == ("success", "")
-    assert node.calls() == "stop extra, start extra"
-
-
-def test_optional_member_that_cannot_be_stopped_blocks_only_a_move(node: Node) -> None:
-    run_with_extra(node, "started")
-    node.set_running("ip", "db")
-    node.write("stop-extra", 1)
-    assert run_with_extra(node, "watch") == ("success", "stuck")
-    assert {*node.calls().split(", ")} == {"stop extra"}
-    assert (run_with_extra(node, "relocate"), node.running()) == (("stuck", "stuck"), {"ip"})
-
-
-def test_optional_member_whose_agent_rejects_its_settings_blocks_no_move(node: Node) -> None:
-    for action in ("validate-all", "start", "monitor", "stop"):
-        node.write(f"{action}-extra", 6)
-    assert run_with_extra(node, "started") == ("success", "failed")
-    assert (run_with_extra(node, "relocate"), node.running()) == (("success", ""), set())
-
-
-def test_new_member_is_reported_as_waiting_and_keeps_no_dependent_down(node: Node) -> None:
+def test_new_member_waits_for_a_restart(node: Node) -> None:
     node.run("started", make_group("ip", "db"))
     outcome = node.run("watch")
-    assert (outcome.code, outcome.health["ocf:disk"].state, node.calls()) == ("success", "waiting", "")
-    assert is_ready(outcome.health)
-
-
-def test_former_optional_member_is_never_started_again(node: Node) -> None:
-    run_with_extra(node, "started")
-    node.set_running("ip", "db")
-    assert (run_with_extra(node, "watch", make_group("ip", "db")), node.calls()) == (
-        ("success", "failed"),
-        "stop extra",
-    )
+    assert (outcome.code, outcome.health, node.calls()) == ("success", {}, "")
 
 
 # --------------------------------------------------------------------------------- a sick part delays no other part
-
-DB_AND_EXPORTER = make_group("db", "extra")
-
-
-def test_database_is_restarted_although_its_optional_exporter_cannot_be_stopped(node: Node) -> None:
-    run_with_extra(node, "started", DB_AND_EXPORTER)
-    node.write("stop-extra", 1)
-    node.set_running("extra")
-    outcome = node.run("watch", DB_AND_EXPORTER, optional_members=("extra",))
-    assert (outcome.code, outcome.failed_member, node.running()) == ("success", "ocf:db", {"db", "extra"})
-    assert node.calls().startswith("stop extra")
-
-
-@pytest.mark.parametrize("action", ["start", "stop", "monitor"])
-def test_required_member_is_restarted_while_an_optional_one_hangs(node: Node, action: str) -> None:
-    run_with_extra(node, "started")
-    node.write(f"hang-{action}-extra", "")
-    node.set_running("ip", "db")
-    wait_until(lambda: run_with_extra(node, "watch")[0] == "success" and (action != "start" or "start" in node.calls()))
-    node.set_running("db")
-    outcome = node.run("watch", WITH_EXTRA, optional_members=("extra",))
-    assert (outcome.code, outcome.failed_member, node.running()) == ("success", "ocf:ip", {"ip", "db"})
-    assert outcome.health["ocf:extra"].state in {"failed", "stopping"}
-    (node.home / f"hang-{action}-extra").unlink()
-    wait_until(lambda: run_with_extra(node, "watch") == ("success", ""))
-    assert node.running() == {"ip", "extra", "db"}
-
-
-def test_move_waits_for_the_start_of_an_optional_member_that_has_outlasted_its_worker(node: Node) -> None:
-    node.write("hang-start-extra", "")
-    assert run_with_extra(node, "started") == ("success", "waiting")
-    node.spawn("relocate", WITH_EXTRA, optional_members=("extra",))
-    wait_until(lambda: node.running() == {"ip"})
-    (node.home / "hang-start-extra").unlink()
-    assert (node.await_outcome().code, node.calls()) == ("success", "stop db, stop extra, stop ip")
-    assert node.running() == set()
-
-
-def test_kill_is_not_verified_while_an_optional_member_starts_in_the_background(node: Node) -> None:
-    node.write("hang-start-extra", "")
-    run_with_extra(node, "started")
-    assert not node.kill(WITH_EXTRA), "an unknown agent may have passed its start on"
-    assert (node.running(), node.workers.list_jobs()) == (set(), [])
 
 
 @pytest.mark.parametrize("fault", ["monitor-ip", "hang-monitor-ip"])

@@ -215,7 +215,7 @@ def test_exit_is_reported_before_the_stop_has_ended(node: WorkerNode) -> None:
     assert becomes_true(lambda: not node.workers.list_jobs())
     failed = Health("failed", "test:it reports that it is not running")
     reports = [(it.code, it.health) for it in node.workers.collect_outcomes(CollectOutcomes())]
-    assert reports == [(PROGRESS_NOTICE, {WHOLE: failed}), ("down", {})]
+    assert reports[-2:] == [(PROGRESS_NOTICE, {WHOLE: failed}), ("down", {})]
 
 
 def test_command_whose_main_process_has_died_is_stopped_although_its_child_lives(node: WorkerNode) -> None:

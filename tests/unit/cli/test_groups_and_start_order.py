@@ -37,18 +37,10 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
         ("--members unit:a --set a=1", "--set a.KEY=VALUE"),
         ("--members unit:a,unit:b --set b.unit=a.service", "two members of group:shop manage a.service"),
         ("--members ocf:a --set a.agent=test:a --set a.check_level=3", "'check_level' must be"),
-        ("--members unit:a --optional-members b", "has no member 'b'; its members: a"),
-        ("--members unit:a,unit:b --optional-members a,unit:b", "needs a member that is not optional"),
     ],
 )
 def test_invalid_group_is_refused(cluster: FakeCluster, options: str, error: str) -> None:
     assert error in cluster.run_refused(*ADD, *options.split())
-
-
-def test_former_member_is_no_longer_optional(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD, "--members", "unit:a,unit:b", "--optional-members", "b")
-    cluster.run_ok("set", "group:shop", "--members", "unit:a")
-    assert "optional_members" not in cluster.value(RESOURCES)["group:shop"]
 
 
 def test_member_is_no_service(cluster: FakeCluster) -> None:
@@ -84,6 +76,6 @@ def test_report_from_before_a_member_was_added_does_not_show_it_as_running(clust
         cluster.run_ok("start", "group:shop", "--wait", "9")
         for members in ("unit:a,unit:b", "unit:a,unit:b,unit:c"):
             cluster.run_ok("set", "group:shop", "--members", members, "--no-check")
-    assert list_states(0) == ["running", "unknown", "unknown"]
-    assert list_states(1) == ["running", "running", "unknown"]
+    assert list_states(0) == ["running", "waiting", "waiting"]
+    assert list_states(1) == ["running", "running", "waiting"]
     assert list_states(2) == ["running", "running", "running"]

@@ -317,7 +317,6 @@ def test_config(populated_cluster: FakeCluster) -> None:
         "lock": "",
         "health": {},
         "member_health": {},
-        "optional_members": [],
         "holds": [],
         "dismissed": [],
     }

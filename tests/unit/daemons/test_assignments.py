@@ -290,15 +290,7 @@ def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_p
     assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)
 
 
-# ------------------------------------------------------------------------------------- group members and dependents
-
-
-def test_jobs_name_the_optional_members() -> None:
-    record, group = record_on("n1", "started"), Resource("n1", optional_members=["log"])
-    duties = replace(node_duties(record), configured={"proc:0": group})
-    for job in (duties.make_job("proc:0", record, executed=False, tries=0), duties.shutdown_jobs[0]):
-        assert job
-        assert job.optional_members == ("log",)
+# ------------------------------------------------------------------------------------------------------- dependents
 
 
 def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:

@@ -500,15 +500,6 @@ def test_version_of_a_service_that_has_left_is_dropped() -> None:
     assert node.versions == {}
 
 
-def test_new_member_makes_one_probe_due_when_it_is_admitted() -> None:
-    node = start_version(1)
-    node.options["added_versions"] = {"unit:new": 2}
-    assert node.next_sid() == ""
-    node.version = 2
-    node.run("proc:a", "success")
-    assert (node.next_sid(), node.versions) == ("", {"proc:a": 1})
-
-
 def test_requested_restart_is_carried_out_at_once_and_once() -> None:
     node = start_version(1)
     node.version = 2

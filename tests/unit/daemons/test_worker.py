@@ -361,18 +361,6 @@ def watch_group(*observations: Observation, **job: Any) -> tuple[Outcome, list[R
     return drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else True)
 
 
-def test_failed_optional_member_is_reported_but_completes_no_crash_loop() -> None:
-    found = Observation("broken", is_repairable=True, failed_optional=("proc:log",))
-    outcome, asked = watch_group(found, Observation("running"), crash_looping=True)
-    assert (outcome.code, outcome.failed_optional) == ("success", ("proc:log",))
-    assert EmitEvent("member_failed", {"sid": "group:g", "member": "proc:log"}) in asked
-
-
-def test_member_that_fails_during_the_repair_of_another_is_reported() -> None:
-    outcome, _ = watch_group(Observation("broken", is_repairable=True), Observation("running", "proc:db"))
-    assert (outcome.code, outcome.failed_member) == ("success", "proc:db")
-
-
 def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
     outcome, _ = watch_group(Observation("running", side_effects=("mount:/srv",)))
     assert outcome.side_effects == ("mount:/srv",)

@@ -130,7 +130,7 @@ def test_first_part_that_differs_decides_about_a_group() -> None:
     }
     group = judge_group([judge(*part) for part in parts.items()])
     assert (group.state, group.decisive.sid, group.running) == ("broken", "b", ("a", "c"))
-    assert (group.list_starting(), [part.list_main_pids() for part in group.parts]) == (["a"], [[], [], [7]])
+    assert [part.list_main_pids() for part in group.parts] == [[], [], [7]]
     assert judge_group(group.parts[:1]).state == "running"
 
 
@@ -157,12 +157,3 @@ UP, DOWN = Unit("a.service", "active"), Unit("a.service", "inactive", links=Unit
 def test_upgrade(activity: PackageActivity, units: list[Unit], was_started: bool, is_upgraded: bool) -> None:
     software = Software(("program",), ("unit",), units)
     assert is_being_upgraded(activity, software, frozenset, was_started=was_started) == is_upgraded
-
-
-def test_group_runs_without_a_detached_part_but_does_not_end_without_it() -> None:
-    reports = [Report("running"), Report("stopped"), Report("failed"), Report("error")]
-    for report in reports:
-        extra = judge("ocf:extra", [report])
-        up, down = (judge_group([extra, judge("ocf:db", [it])], {"ocf:extra"}) for it in reports[:2])
-        assert up.state == "running"
-        assert (down.state == "stopped") == (report.state == "stopped")

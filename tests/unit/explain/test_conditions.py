@@ -95,9 +95,8 @@ def with_health(state: str) -> Example:
     return Example(lrm={"health": {"1": {WHOLE: {"state": state, "reason": "refused"}}}})
 
 
-def with_member(state: str, reason: str = "", **settings: list[str]) -> Example:
-    health = {"proc:b": {"state": state, "reason": reason, "is_optional": True}}
-    return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, lrm={"health": {"1": health}})
+def with_members(*, lrm: dict[str, Any], **settings: Any) -> Example:
+    return Example(config={"config": {"members": ["proc:a", "proc:b"]}, **settings}, lrm=lrm)
 
 
 def with_copy(state: str) -> Example:
@@ -195,9 +194,8 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.SERVICE_UNHEALTHY: with_health("unhealthy"),
     WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
     WarningCode.HEALTH_PENDING: with_health("starting"),
-    WarningCode.MEMBER_FAILED: with_member("failed", "exit code 1", optional_members=["b"]),
-    WarningCode.MEMBER_STUCK: with_member("stuck", "timed out", optional_members=["b"]),
-    WarningCode.MEMBER_PENDING: with_member("waiting"),
+    WarningCode.MEMBER_STUCK: with_members(lrm={"health": {"1": {"proc:b": {"state": "stuck", "reason": "busy"}}}}),
+    WarningCode.MEMBER_PENDING: with_members(lrm={}, version=2, added_versions={"proc:b": 2}),
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
     WarningCode.STOP_FAILED: Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True}),
     WarningCode.LOCATION_UNCERTAIN: Example(record={"state": "error", "target": "node2"}),

@@ -100,7 +100,7 @@ function serviceRow([sid, service]) {
     RESTARTS[service.restart],
   ];
   const members = service.members.map((it) =>
-    h("small", [`↳ ${it.id}`, it.optional && "optional", it.state, health(it), it.exits && `unexpected exits: ${it.exits}`].filter(Boolean).join(", ")),
+    h("small", [`↳ ${it.id}`, it.state, health(it), it.exits && `unexpected exits: ${it.exits}`].filter(Boolean).join(", ")),
   );
   return h(
     "tr",
