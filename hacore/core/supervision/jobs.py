@@ -170,15 +170,14 @@ class JobOperations:
                 part.advance()
         if supervisor.has_ended:
             return Observation("broken" if is_recorded else "stopped")
-        is_first_probe = self._job.state in RUNNING_JOBS and not self._has_changed
-        is_repairable = is_first_probe and supervisor.parts[0].is_up
+        is_repairable = supervisor.parts[0].is_up
         if failed := supervisor.find_failed():
             member = failed.name if any(part.is_up for part in supervisor.parts) else ""
             return Observation("broken", member, is_repairable and is_current)
         if unhealthy := supervisor.explain_unhealthy(WHOLE):
             supervisor.report_problem(unhealthy)
             return Observation("broken")
-        if is_first_probe and supervisor.is_start_due():
+        if self._job.state in RUNNING_JOBS and not self._has_changed and supervisor.is_start_due():
             return Observation("broken", is_repairable=is_repairable)
         return Observation("broken" if self._needs_stop(supervisor) or supervisor.parts[0].has_ended else "running")
 

@@ -382,7 +382,7 @@ class OperationChecker:
         yield from self._dependencies.find_survivors(view)
 
     def is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
-        """Whether the service should run and could run somewhere, but a required part of it does not."""
+        """Whether the service should run and could run somewhere, but a part of it does not."""
         if view.services[sid].requested != "started" or self.real.is_up(sid):
             return False
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):

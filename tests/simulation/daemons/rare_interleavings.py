@@ -18,7 +18,6 @@ from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.node_state import Deferral, SimProcess
-from hacore_lab.sim.simulated_host import SimulatedDriver
 from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 
@@ -320,8 +319,8 @@ def repeat_a_live_move_where_stops_fail(**options: Any) -> None:
     """The guest has left, so the repeated move needs no stop, whose failure would be reported as a failed move."""
     cluster = CheckedCluster("vm:1", **options)
     _kill_the_lrm_after_a_live_move(cluster)
-    with patch.object(SimulatedDriver, "stop", return_value=()):  # a stuck service fails only while it runs
-        cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+    cluster.sim.nodes["n1"].has_hanging_mount = True  # a stuck service fails only while it runs
+    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
 
 
 def _report_pinned(cluster: CheckedCluster) -> AbstractContextManager[object]:

@@ -69,7 +69,7 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
         ),
         (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout_s"),
         (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
-        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, job, stop_timeout_s)"),
+        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, job, start_timeout_s, "),
         (("unit:x", "--node", "node1", "--set", "unit=x.socket"), "'unit' must be the name of a systemd service"),
         (("ocf:x", "--node", "node1"), "'agent' is missing; it must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
         (("ocf:x", "--node", "node1", "--set", "agent=../x:y"), "'agent' must be PROVIDER:AGENT"),
