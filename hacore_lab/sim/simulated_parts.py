@@ -73,7 +73,7 @@ class SimulatedSupervision(Supervision):
     def _find_delay_s(self, task: PartTask) -> float:
         """Return for how long a fault holds the task. Monitors need no disk, but starts and stops are recorded."""
         sid, services = task.job.sid, self._sim.services
-        if (sid if task.kind == "monitor" else STATE_DISK) in self._node.hanging:
+        if sid in self._node.hanging or (task.kind != "monitor" and STATE_DISK in self._node.hanging):
             return inf
         if task.kind == "monitor" and sid in services.unresponsive:
             return AGENT_TIMEOUT_S
