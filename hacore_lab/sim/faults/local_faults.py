@@ -315,9 +315,8 @@ class LocalFaultRun(FaultRun):
         sid = self._rng.choice(near or healthy)
         faults.inject("crash", self._rng, partial(faults.crash, sid, self._rng.choice(list_parts(sid))))
         limit_s = MAX_MONITOR_INTERVALS * sim.timing.monitor_s
-        if not sim.run(limit_s, lambda: real.is_up(sid)) and self.operation.is_needlessly_down(
-            self.operation.read_view(), sid
-        ):
+        is_back = sim.run(limit_s, lambda: real.is_up(sid))
+        if not is_back and self.operation.is_needlessly_down(self.operation.read_view(), sid):
             sim.checker.fail(properties.AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
         return sid
 

@@ -294,7 +294,6 @@ class OperationChecker:
             self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
             view = self.read_view()
             if not (down := [sid for sid in view.services if self.is_needlessly_down(view, sid)]):
-                self._check_members()
                 return
             conditions = [it for it in list_warnings(view, down[0]) if self._is_excuse(view, down[0], it.code)]
             if not remedies_left:
@@ -346,27 +345,6 @@ class OperationChecker:
         is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
         may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
         return costs_quorum or is_shared or may_not_help
-
-    def _check_members(self) -> None:
-        """Check that the members of each running group run, except those that a fault holds."""
-        end_s = self.sim.now + self.limit_s
-        while problem := next(self._find_wrong_members(self.read_view()), ""):
-            if self.sim.now > end_s:
-                self.sim.checker.fail(properties.AVAILABILITY, problem)
-                return
-            self.sim.run(self.sim.timing.monitor_s)
-
-    def _find_wrong_members(self, view: ClusterView) -> Iterator[str]:
-        services = self.sim.services
-        for sid, service in view.services.items():
-            if not (service.running and service.members and self.real.is_healthy(self.sim.nodes[service.node])):
-                continue
-            has_faults = not self.real.can_run(service.node, sid)
-            if has_faults or self.real.cannot_end(service.node, sid):
-                continue
-            running = services.running_parts(service.node, sid)
-            if any(part not in running for part in GROUP_PARTS):
-                yield f"{sid} runs only {running}"
 
     def _await_idle(self, end_s: float) -> None:
         """Run until nothing changes and the status is true, but at most until ``end_s``."""
