@@ -147,6 +147,7 @@ class LocalFaults(FaultInjector):
         return self._fail_start(self.home)
 
     def _fail_monitor(self) -> str:
+        self.watch_s = LONG_WATCH_S / 2  # a worker gives up only after three timeouts
         text = self._break(self.rng.choice([self.home, ANY]), "monitor")
         return f"{text}; {self.crash(self.sid, self.part)}" if self.rng.randrange(3) else text
 

@@ -499,7 +499,8 @@ class OperationChecker:
     def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
         job: Job = worker.machine.job
         services, node, sid = self.sim.services, worker.node.name, job.sid
-        if job.state != "watch" or job.restart or sid in services.hidden:
+        is_silent = bool(self.real.find_symptoms(node, sid, "monitor") - {"fails"})  # that counts as a failure
+        if job.state != "watch" or job.restart or sid in services.hidden or is_silent:
             return
         checks = worker.root.supervision.health.report(sid)
         passing = [part for part in (*GROUP_PARTS, WHOLE) if checks.get(part, Health("")).state != "unhealthy"]
