@@ -386,8 +386,8 @@ class Supervisor:
         return self.supervision.health.report(self.job.sid).get(name, _NO_CHECK)
 
     def explain_unhealthy(self, name: str) -> ServiceError | None:
-        result = self.get_check(name)
-        problem = f"{name or self.job.sid}: health check failed: {result.reason}"
+        result, subject = self.get_check(name), name or self.job.sid
+        problem = f"{subject}: health check failed: {result.reason}"
         return ServiceError(problem) if result.state == checks.UNHEALTHY else None
 
     def _follow_checks(self) -> None:

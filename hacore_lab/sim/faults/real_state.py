@@ -63,7 +63,7 @@ class RealState:
         services, [name] = self.sim.services, self.operator.find_nodes(sid)
         node = self.sim.nodes[name]
         is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
-        is_obscured = sid in services.hidden | services.hanging | node.hanging
+        is_obscured = sid in services.hidden | services.unresponsive | services.hanging | node.hanging
         has_fault = bool(self.find_symptoms(name, sid, "monitor", "start", "stop"))
         return self.is_healthy(node) and not (is_busy or is_obscured or has_fault)
 

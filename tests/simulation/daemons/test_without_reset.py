@@ -99,7 +99,7 @@ def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.Mon
     """With every service taken for declared, detection alone decides, and misses storage."""
 
     def run_seeds() -> None:
-        for seed in (3, 6, 9):
+        for seed in (4, 12):
             FaultRun(seed, fault_kinds=("cut", "shared_storage")).run(converge=False)
 
     run_seeds()

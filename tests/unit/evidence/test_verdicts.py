@@ -134,7 +134,8 @@ def test_first_part_that_differs_decides_about_a_group() -> None:
     assert judge_group(group.parts[:1]).state == "running"
 
 
-UP, DOWN = Unit("a.service", "active"), Unit("a.service", "inactive", links=UnitLinks(pulls_in=("b.service",)))
+UP = Unit("a.service", "active")
+DOWN = Unit("a.service", "inactive", links=UnitLinks(consists_of=("b.service",), pulls_in=("b.service",)))
 
 
 @pytest.mark.parametrize(
