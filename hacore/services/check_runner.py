@@ -49,8 +49,6 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
         if now_s() - started_s > check.timeout_s + MAX_OVERRUN_S:
             return CheckResult("unknown", "the node was paused during the check")
         return CheckResult("failed", f"timed out after {check.timeout_s:g} s")
-    except (ServiceError, UnicodeError) as problem:
-        result = CheckResult("unknown", str(problem.__cause__ or problem))
     except OSError as problem:
         is_local = bool(check.command) or problem.errno in _LOCAL_ERRORS
         result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
@@ -58,6 +56,8 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
         result = CheckResult("failed", str(problem))
     except http.client.HTTPException:
         result = CheckResult("failed", "the answer is not HTTP")
+    except Exception as problem:  # whatever it is: the end of a check's thread would have its node fenced
+        result = CheckResult("unknown", str(problem.__cause__ or problem))
     return result._replace(reason=result.reason[-MAX_REASON_LENGTH:])
 
 

@@ -40,6 +40,10 @@ def test_command_passes_fails_or_cannot_be_run() -> None:
     assert run_check(Check(command="/no/such/program")).outcome == "unknown"
 
 
+def test_unexpected_error_is_no_failure_and_ends_no_thread() -> None:
+    assert run_check(Check(tcp="[1::2::3]:80")).outcome == "unknown"
+
+
 def test_command_leaves_no_process(tmp_path: Path) -> None:
     assert run_check(Check(command=f"sleep 600 & echo $! > {tmp_path}/pid")).outcome == "passed"
     child = procfs.read_process(int((tmp_path / "pid").read_text()))
