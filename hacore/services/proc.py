@@ -72,7 +72,10 @@ _FIRST_FD = 3
 _RESET_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 
 # Children of this process that may have to be reaped. Global, because resources are created for each request.
-_children: set[int] = set()
+_children: dict[int, Path] = {}
+"""Each with the log of its service."""
+_exit_codes: dict[Path, int] = {}
+"""By log: how the last of these children has ended; negative for a signal. A new LRM is no parent, and gets none."""
 
 
 class ProcSettings(TypeSettings, frozen=True):
@@ -149,7 +152,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
         if main and procfs.is_alive(main):
             return [MainProcess(is_alive=True, pid=main.pid)]
-        return [MainProcess(is_alive=False), processes.observe()] if main else [processes.observe()]
+        return [_describe_exit(self._file(sid, ".log")), processes.observe()] if main else [processes.observe()]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return what hacore has left running here."""
@@ -225,7 +228,8 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         try:
             with _move_fd(report_write) as report_fd, _open_fd(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT) as output:
                 pid = self._spawn(sid, settings, launch_fd, output, report_fd)
-                _children.add(pid)
+                _exit_codes.pop(log, None)
+                _children[pid] = log
             report = _read_report(sid, report_read)
         finally:
             os.close(report_read)
@@ -233,7 +237,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             return
         with suppress(ChildProcessError):
             os.waitpid(pid, 0)  # it has closed the pipe by exiting, or is about to exit
-        _children.discard(pid)
+        _children.pop(pid, None)
         # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
         file_locks.unlock(launch_fd, LAUNCH_BYTE)
         ServiceProcesses(self.home, sid).forget()
@@ -319,14 +323,24 @@ def _reap() -> None:
     """Reap the services that this process has started and that have exited."""
     with suppress(ChildProcessError):  # this saves a call per service, unless another child of this process has exited
         while (exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and exited.si_pid in _children:
-            _children.discard(exited.si_pid)
-            os.waitpid(exited.si_pid, os.WNOHANG)
+            _reap_child(exited.si_pid)
         if not exited:
             return
     for pid in list(_children):
-        try:
-            reaped, _ = os.waitpid(pid, os.WNOHANG)
-        except ChildProcessError:  # reaped elsewhere in this process
-            reaped = pid
-        if reaped:
-            _children.discard(pid)
+        _reap_child(pid)
+
+
+def _reap_child(pid: int) -> None:
+    try:
+        reaped, status = os.waitpid(pid, os.WNOHANG)
+        if reaped and (log := _children.pop(pid, None)):
+            _exit_codes[log] = os.waitstatus_to_exitcode(status)
+    except ChildProcessError:  # reaped elsewhere in this process
+        _children.pop(pid, None)
+
+
+def _describe_exit(log: Path) -> MainProcess:
+    if (code := _exit_codes.get(log)) is None:
+        return MainProcess(is_alive=False)
+    cause = f"signal {-code}" if code < 0 else f"exit code {code}"
+    return MainProcess(is_alive=False, text=f"its main process has ended ({cause})")

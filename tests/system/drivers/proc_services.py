@@ -46,7 +46,7 @@ def leave_daemon(resource: ServiceCalls, config: dict[str, Any]) -> None:
 
 
 def assert_broken(resource: ServiceCalls) -> None:
-    with pytest.raises(ServiceBrokenError, match="its main process has ended, but its processes run"):
+    with pytest.raises(ServiceBrokenError, match=r"its main process has ended.*, but its processes run"):
         resource.probe(SID, {})
 
 

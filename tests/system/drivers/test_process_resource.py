@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
@@ -73,6 +74,14 @@ def test_exited_service_is_not_running_and_leaves_no_zombie(resource: ServiceCal
         resource.start(SID, {"command": ["true"]})
     assert not resource.probe(SID, {})
     assert find_zombies() <= before
+
+
+@pytest.mark.parametrize(("number", "cause"), [(signal.SIGUSR1, "exit code 7"), (signal.SIGKILL, "signal 9")])
+def test_crash_is_reported_with_its_exit_code(resource: ServiceCalls, number: int, cause: str) -> None:
+    driver, config = ProcessDriver(resource.home, resource.node), {"command": "trap 'exit 7' USR1; sleep 300 & wait"}
+    driver.start(SID, config)
+    os.kill(judge(SID, driver.observe(SID, config)).list_main_pids()[0], number)
+    wait_until(lambda: f"its main process has ended ({cause})" in judge(SID, driver.observe(SID, config)).explain())
 
 
 def test_error_contains_the_last_log_line(resource: ServiceCalls) -> None:
