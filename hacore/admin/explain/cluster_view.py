@@ -289,7 +289,7 @@ class ClusterView:
     """By node that has answered a ping: the nodes that extend its lease."""
     etcd: EtcdHealth | None = None
     votes: Votes | None = None
-    """The votes for the store's quorum. If they are unknown, each member is assumed to have one."""
+    """The votes for the store's quorum; None if they are unknown."""
 
     @cached_property
     def snapshot(self) -> Snapshot:
@@ -421,9 +421,7 @@ class ClusterView:
 
     def advise_fencing(self, node: str, purpose: str) -> str:
         """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
-        members = members_of(self.snapshot)
-        votes = self.votes or Votes(len(members), dict.fromkeys(members, 1))
-        if explain_quorum_cost(self.snapshot, self.manager, votes, node):
+        if explain_quorum_cost(self.snapshot, self.manager, self.votes, node):
             return f"do not fence or reset {node}, because the store's quorum needs it"
         return f"{purpose}, run `hacore fencing off {node}`"
 

@@ -25,6 +25,7 @@ from hacore.core.documents.schema import (
     Resource,
     Status,
     lrm_of,
+    members_of,
     settings_of,
     status_summary_of,
     timing_or_default,
@@ -39,6 +40,8 @@ _RECOVERABLE_STATES = frozenset({"started", "request_stop", "relocate", "freeze"
 """The states in which the end of a hanging job may let its service run again. During a live move, it still runs."""
 _FAULT_PREFIX = "fault "
 """Followed by the kind of a fault, it stands for that fault in ``NodeFailure.sid``."""
+FAILED_STOP = _FAULT_PREFIX + HANG
+"""A stop for which a node is fenced counts as a hang, because a stalled file server causes both."""
 
 
 def _read_hangs(snapshot: Snapshot, node: str) -> Mapping[str, bool]:
@@ -79,9 +82,8 @@ def explain_sparing(
     In ``status``, the nodes that are about to be fenced must be marked. ``votes`` is None if they are unknown.
     """
     faults = find_faults(snapshot, node)
-    for other, counts in sorted(status.failures.items()):
-        if other != node and any(_FAULT_PREFIX + kind in counts for kind in faults):
-            return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
+    if other := _find_node_with_same_fault(status, node, faults):
+        return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
     if all(other == node or DEFECTS_REPORT.read(snapshot, other) for other in status.online_nodes()):
         return "no other node could take its services"
     overdue = (subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue)
@@ -90,6 +92,16 @@ def explain_sparing(
     if votes is None:
         return "the master cannot find out whether the store would keep its quorum"
     return explain_quorum_cost(snapshot, status, votes, node)
+
+
+def can_fence_for_failed_stop(snapshot: Snapshot, status: Status, votes: Votes | None, node: str) -> bool:
+    """Whether ``fence_if_stuck`` may take effect on the node. The decision cannot wait for a count of the votes."""
+    return not (_find_node_with_same_fault(status, node, [HANG]) or explain_quorum_cost(snapshot, status, votes, node))
+
+
+def _find_node_with_same_fault(status: Status, node: str, kinds: Collection[str]) -> str:
+    others = (other for other in sorted(status.failures) if other != node)
+    return next((it for it in others for kind in kinds if _FAULT_PREFIX + kind in status.failures[it]), "")
 
 
 def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
@@ -102,11 +114,14 @@ def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resour
     return is_wanted and record.state in _RECOVERABLE_STATES and not record.recovered
 
 
-def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes, node: str) -> str:
+def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes | None, node: str) -> str:
     """Return why the store may lose its quorum with the node; "" if it would keep it, or a takeover would follow.
 
     Only online nodes count. One in maintenance does not, because its operator was told that it may be switched off.
+    If the votes are unknown, each member is assumed to have one.
     """
+    members = members_of(snapshot)
+    votes = votes or Votes(len(members), dict.fromkeys(members, 1))
     absent = {node, *status.maintenance, *(name for name, state in status.nodes.items() if state != "online")}
     absent.update(record.node for record in status.services.values() if record.state == "fence")
     absent.update(name for name in status.nodes if lrm_of(snapshot, name).mode in {"shutdown", "restart"})

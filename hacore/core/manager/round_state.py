@@ -220,10 +220,10 @@ class RoundState:
         if self.faulty:
             self.invalidate_nodes()
 
-    def is_needed_for_quorum(self, node: str) -> bool:
-        """Whether the store is known to need the node."""
-        votes = self.observations.votes or Votes()
-        return remedies.explain_quorum_cost(self.snapshot, self.status_for_placement(), votes, node) != ""
+    def can_fence_for_failed_stop(self, node: str) -> bool:
+        return remedies.can_fence_for_failed_stop(
+            self.snapshot, self.status_for_placement(), self.observations.votes, node
+        )
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.

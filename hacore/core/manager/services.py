@@ -12,6 +12,7 @@ from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, Resource, S
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.remedies import FAILED_STOP
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
@@ -180,7 +181,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.STOP_FAILED: lambda case: case.answer == "stuck",
     table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
     table.FENCE_IF_STUCK: lambda case: (
-        case.resource.fence_if_stuck and not case.round_state.is_needed_for_quorum(case.old.node)
+        case.resource.fence_if_stuck and case.round_state.can_fence_for_failed_stop(case.old.node)
     ),
     table.ANSWERED: lambda case: case.answer != "",
     table.START_RECORDED: lambda case: (
@@ -360,11 +361,13 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        depends_on_votes = case.resource.fence_if_stuck
-        if not (case.verb or case.depends_on_reports or depends_on_votes or case.is_move_paused()):
+        may_fence_later = case.answer == "unknown"  # when the rule for remedies permits it
+        if not (case.verb or case.depends_on_reports or may_fence_later or case.is_move_paused()):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)
+    if table.FENCE_IF_STUCK in row.guard.facts():
+        round_state.add_failure(old.node, FAILED_STOP)
     before, after = (compiled.table.states_by_name[state].public_name for state in (row.state, row.target))
     case.new = _next_record(round_state, old, row, changed=before != after)
     if old.state in {"started", "request_stop", "stopped"} and case.answer not in {"", "unknown"}:

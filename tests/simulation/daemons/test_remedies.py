@@ -130,6 +130,16 @@ def test_services_that_are_stuck_at_once_have_only_one_node_fenced() -> None:
     assert sorted(cluster.boot_numbers()) == [1, 1, 2]
 
 
+def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> None:
+    cluster = QuorateCluster()
+    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.sim.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster.begin_crash_loop(APP)
+    cluster.sim.run(120)
+    assert cluster.boot_numbers() == [2, 1, 1]
+    assert cluster.operator.is_running(DB, OTHER)
+
+
 # -------------------------------------------------------------------------------------------------------- crash loops
 
 

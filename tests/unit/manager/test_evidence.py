@@ -483,9 +483,20 @@ def test_node_is_not_fenced_before_its_mark_is_written() -> None:
     assert (cluster.decide().writes[STATUS]["nodes"]["n1"], cluster.decide().node_to_fence) == ("fence", "")
 
 
-@pytest.mark.parametrize(("votes", "holds"), [(None, True), (Votes(1, {"n1": 1}), False)])
-def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(votes: Votes | None, holds: bool) -> None:
+@pytest.mark.parametrize(
+    ("votes", "third_node", "holds"),
+    [
+        (None, "online", True),
+        (None, "unknown", False),
+        (Votes(), "unknown", True),
+        (Votes(1, {"n1": 1}), "online", False),
+    ],
+)
+def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(
+    votes: Votes | None, third_node: str, holds: bool
+) -> None:
     cluster = ClusterState(resources={WEB: Resource("n1", fence_if_stuck=True)})
+    cluster.status.nodes["n3"] = third_node
     cluster.observations = replace(cluster.observations, votes=votes)
     state = begin_round(cluster)
     state.status.services[WEB] = ServiceRecord("request_stop", "n1", "7")
