@@ -14,7 +14,7 @@ from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subj
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
-from hacore.core.documents.node_reports import HANGS_REPORT, describe_defects
+from hacore.core.documents.node_reports import HANGS_REPORT
 from hacore.core.documents.schema import NOT_RUNNING_STATES
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
@@ -140,7 +140,7 @@ class TruthChecker:
             if not self._is_true_answer(sid, answer):
                 yield f"`why waiting` answers '{answer}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
         for metric, labels, value in list_state_samples(view.nodes, view.services):
-            if not self._is_true_sample(view, metric, labels, value):
+            if not self._is_true_sample(metric, labels, value):
                 yield f"the metric {metric}{labels} is {value:g}"
 
     def _find_wrong_states(self, view: ClusterView) -> Iterator[Untruth]:
@@ -189,15 +189,13 @@ class TruthChecker:
             return True
         return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
 
-    def _is_true_sample(self, view: ClusterView, metric: str, labels: Sequence[str], value: float) -> bool:
+    def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
         find_nodes = self.real.operator.find_nodes
         match metric, *labels:
             case "hacore_node_state", node, ("online" | "maintenance"):
                 return self.real.is_connected(self.sim.nodes[node])
             case "hacore_node_check_passing", node, check:
-                # No document shows that an LRM is missing until a service waits for it.
-                is_unnoticed = not (self.sim.nodes[node].can_start_lrm or describe_defects(view.snapshot, node))
-                return not value or self.real.passes(node, check) or is_unnoticed
+                return not value or self.real.passes(node, check)
             case "hacore_service_state", sid, node, "started":
                 return find_nodes(sid) in ([], [node])
             case "hacore_service_running", sid:
