@@ -9,6 +9,7 @@ read to those that it writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from fnmatch import fnmatch
 from typing import Any
 
 from hacore.core.documents.progress import mark_key, progress_key
@@ -175,13 +176,21 @@ def _writes_lock(
 
 
 def _list_heartbeat_keys(node: str) -> set[str]:
-    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm"), mark_key(node)}
+    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm")}
 
 
 def _writes_renewal(node: str, writes: Writes) -> bool:
     return _writes_lock(agent_lock_key)(
         node, {key: value for key, value in writes.items() if key not in _list_heartbeat_keys(node)}
     )
+
+
+def _writes_heartbeat(node: str, writes: Writes) -> bool:
+    own = {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"hangs/{node}", expiry_key(node)}
+    others = writes.keys() - own - _list_heartbeat_keys(node)
+    # The master reports the stalls of all nodes.
+    are_stalls = all(fnmatch(key, "defects/*") or fnmatch(key, mark_key("*")) for key in others)
+    return are_stalls and heartbeat_key(node) in writes
 
 
 def _manager_lock_key(_: str) -> str:
@@ -210,12 +219,7 @@ ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
     "TAKE_AGENT_LOCK": _writes_fencing_lock,
     "WRITE_CHANGES": _writes_changes,
     "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
-    "HEARTBEAT": lambda node, writes: (
-        writes.keys()
-        - {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"defects/{node}", f"hangs/{node}", expiry_key(node)}
-        <= _list_heartbeat_keys(node)
-        and heartbeat_key(node) in writes
-    ),
+    "HEARTBEAT": _writes_heartbeat,
 }
 """Checks what each of these actions writes, given the node."""
 REQUEST_OF_ACTION = {

@@ -20,10 +20,10 @@ from hacore.core.documents.node_reports import (
     describe_defects,
     describe_doubtful_start,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, lrm_of, members_of
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
-from hacore.core.manager.remedies import find_restart_pause_s, find_stable_run_s
+from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, find_awaited_stops
 from hacore.core.protocol.tables.service_table import SERVICE
 
@@ -41,6 +41,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     yield from state_obstacles
     if not state_obstacles:
         yield from _check_start(view, sid, service)
+    yield from _check_sparing(view, sid)
     if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
         problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes}); the first cause was: {loop.first_cause}"
         pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
@@ -51,6 +52,18 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
         yield from _check_members(sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
+
+
+def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
+    """Yield why a failed stop of the service does not have its node fenced, although that is configured."""
+    resource, record = view.resources.get(sid), view.manager.services.get(sid)
+    if not (resource and resource.fence_if_stuck and record) or record.state in {"fence", "recovery"}:
+        return
+    node, problem = record.node, lrm_of(view.snapshot, record.node).problems.get(sid)
+    is_stuck = record.state == "error" or record.failed_stops or record.is_move_held or (problem and problem.is_cleanup)
+    if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
+        text = f"{sid} has --fence-if-stuck, but {node} is not fenced, because {reason}"
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, text, view.advise_fencing(node, "to recover it now"))
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

@@ -9,7 +9,7 @@ from math import inf
 from typing import ClassVar
 
 from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
-from hacore.core.daemons.defects import LrmWatch
+from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.rules import CompiledRules
@@ -18,7 +18,7 @@ from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.manager.remedies import find_lasting_failures
+from hacore.core.manager.remedies import find_lasting_failures, may_fence_for_stop
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.catalog import TABLES
@@ -358,7 +358,9 @@ class Crm(Daemon):
         """The last read documents, with their invalid parts."""
         self.mastership = Mastership()
         self.watch = NodeWatch(node, timing)
-        self.lrm_watch = LrmWatch(node, timing)
+        self.lrm_watch, self.stall_watch = LrmWatch(node, timing), StallWatch(timing)
+        self.uncounted_time = Stopwatch(timing)
+        """For how long a decision has needed the votes in vain."""
         self.decisions = Decisions(tables or TABLES)
         self.node_to_fence = ""
         self.power_offs = PowerOffs(timing.reboot_s)
@@ -428,8 +430,12 @@ class Crm(Daemon):
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
         observations = self._observe_nodes(snapshot)
-        if self._is_master and self._may_fence_live_node(snapshot):
-            observations = replace(observations, votes=(yield from ask(CountVotes())))
+        needs_votes = self._is_master and self._may_fence_live_node(snapshot)
+        votes = (yield from ask(CountVotes())) if needs_votes else None
+        self.uncounted_time.observe(self.now_s, holds=needs_votes and votes is None)
+        if needs_votes:
+            is_counting = votes is None and self.uncounted_time.elapsed_s < self.timing.offline_s
+            observations = replace(observations, votes=votes, is_counting_votes=is_counting)
         self.watch.observations = observations
         if not self._is_master:
             self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
@@ -451,8 +457,13 @@ class Crm(Daemon):
     def _may_fence_live_node(self, snapshot: Snapshot) -> bool:
         """Whether a decision may need the votes, which cost requests to all members of the store."""
         keys = (report.key(node) for node in members_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
-        resources = self.decisions.cache.resources(snapshot).values()
-        return any(snapshot[key].value for key in keys) or any(resource.fence_if_stuck for resource in resources)
+        cache = self.decisions.cache
+        resources, records = cache.resources(snapshot), cache.status(snapshot).services
+        return any(snapshot[key].value for key in keys) or any(
+            may_fence_for_stop(resource, cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
+            for sid, resource in resources.items()
+            if resource.fence_if_stuck and (record := records.get(sid))
+        )
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
         tables, cache = self.decisions.tables, self.decisions.cache
@@ -479,11 +490,14 @@ class Crm(Daemon):
         yield from ()
         if not self.quorate:
             return {}
-        has_lock = self.granted and self.node not in self.watch.observations.expired
-        reports = self.lrm_watch.make_reports(
-            self.snapshot, self.now_s, is_missing=self._is_lrm_missing(), has_lock=has_lock
-        )
-        return self._report_expiries() | reports
+        members, seen = {*members_of(self.snapshot)}, self.watch.observations
+        timed = members if self.granted else set()
+        # Each CRM also watches its own node, because a cluster without services has no master.
+        nodes = sorted(members) if self._is_master else [self.node]
+        counting = {"lrm": timed - seen.expired, "crm": timed & seen.online}
+        stalls = self.stall_watch.make_reports(self.snapshot, nodes, counting, self.now_s)
+        absence = self.lrm_watch.make_reports(self.snapshot, self.now_s, is_missing=self._is_lrm_missing())
+        return self._report_expiries() | stalls | absence
 
     def _is_lrm_missing(self) -> bool:
         # While the store refuses the writes of this CRM, the LRM cannot take its lock either.

@@ -7,6 +7,8 @@ machine, or a stall of the store's disks, everything seems to have hung.
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable, Mapping
+
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
 from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall
@@ -46,21 +48,37 @@ class Stopwatch:
 
 
 class StallWatch:
-    """One daemon's report that the other one of its node is stalled. A daemon whose rounds fail cannot report that."""
+    """A CRM's reports of stalled daemons. These cannot report each other, because one error may stall both."""
 
-    def __init__(self, daemon: str, timing: Timing) -> None:
-        self._daemon, self._timing = daemon, timing
-        self.stall_time = Stopwatch(timing)
+    def __init__(self, timing: Timing) -> None:
+        self._timing = timing
+        self._times: dict[tuple[str, str], Stopwatch] = {}
+        """By node and daemon, while its stall counts."""
 
-    def update(self, defects: dict[str, str], snapshot: Snapshot, node: str, now_s: float, *, counts: bool) -> None:
-        """Add the defect to ``defects`` when the stall has counted for ``hang_limit_s``, and remove it at its end."""
-        key = name_stall(self._daemon)
-        has_stalled = is_stalled(snapshot, node, self._daemon, self._timing)
-        self.stall_time.observe(now_s, holds=has_stalled and counts)
-        if not has_stalled:
-            defects.pop(key, None)
-        elif 0 < settings_of(snapshot).hang_limit_s <= self.stall_time.elapsed_s:
-            defects[key] = describe_stall(self._daemon)
+    def make_reports(
+        self, snapshot: Snapshot, nodes: Iterable[str], counting: Mapping[str, Container[str]], now_s: float
+    ) -> dict[str, JSON]:
+        """Return the reports that add a defect when a stall has counted for ``hang_limit_s``, or remove it at its end.
+
+        ``counting``: by daemon, the nodes on which its stall counts now.
+        """
+        earlier, self._times = self._times, {}
+        writes: dict[str, JSON] = {}
+        for node in nodes:
+            published = DEFECTS_REPORT.read(snapshot, node)
+            defects = dict(published)
+            for daemon in counting:
+                if not is_stalled(snapshot, node, daemon, self._timing):
+                    defects.pop(name_stall(daemon), None)
+                elif node in counting[daemon]:
+                    time = self._times[node, daemon] = earlier.get((node, daemon)) or Stopwatch(self._timing)
+                    time.observe(now_s, holds=True)
+                    if 0 < settings_of(snapshot).hang_limit_s <= time.elapsed_s:
+                        defects[name_stall(daemon)] = describe_stall(daemon)
+            writes |= DEFECTS_REPORT.make_writes(node, defects, published)
+            if (node, "lrm") in self._times and status_summary_of(snapshot).nodes.get(node) == "fence":
+                writes[mark_key(node)] = True  # the LRM may fail before it reads the mark
+        return writes
 
 
 class DefectReporter:
@@ -70,7 +88,7 @@ class DefectReporter:
         self._timing = timing
         self.hang_times: dict[str, Stopwatch] = {}
         """By STATE_DISK, ENDED_THREAD, and service whose job hangs."""
-        self.probation_time, self.crm_watch = Stopwatch(timing), StallWatch("crm", timing)
+        self.probation_time = Stopwatch(timing)
 
     def take_notices(self, outcomes: tuple[Outcome, ...]) -> tuple[Outcome, ...]:
         """Note what hangs now, and return the other outcomes."""
@@ -79,7 +97,7 @@ class DefectReporter:
         return tuple(outcome for outcome in outcomes if outcome.code != HANG_NOTICE)
 
     def make_reports(
-        self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None, can_write: bool
+        self, snapshot: Snapshot, duties: NodeDuties, now_s: float, *, can_open_watchdog: bool | None
     ) -> dict[str, JSON]:
         """Return the reports that differ from those just read. ``can_open_watchdog`` is None if that is unknown."""
         node, hangs = duties.node, {}
@@ -88,7 +106,6 @@ class DefectReporter:
             hangs[subject] = 0 < duties.settings.hang_limit_s <= time.elapsed_s
         published = DEFECTS_REPORT.read(snapshot, node)
         defects = dict(published)
-        self.crm_watch.update(defects, snapshot, node, now_s, counts=can_write)
         if can_open_watchdog:
             defects.pop(WATCHDOG, None)
         elif can_open_watchdog is not None:
@@ -112,7 +129,7 @@ class LrmWatch:
     def __init__(self, node: str, timing: Timing) -> None:
         self._node, self.limit_s = node, LRM_START_S + timing.lock_ttl_s
         self._timing = timing
-        self.absence_time, self.stall_watch = Stopwatch(timing), StallWatch("lrm", timing)
+        self.absence_time = Stopwatch(timing)
 
     def is_lrm_awaited(self, snapshot: Snapshot, status: Status) -> bool:
         """Whether services or a failover would wait for the LRM, and the documents show no reason for its absence."""
@@ -129,19 +146,11 @@ class LrmWatch:
         # After an orderly release, an update may take any time, and the services run meanwhile.
         return is_stopped_for_reboot or (bool(frozen) and not has_released_lock(snapshot, self._node))
 
-    def make_reports(self, snapshot: Snapshot, now_s: float, *, is_missing: bool, has_lock: bool) -> dict[str, JSON]:
-        """Return the report of a defect, if the LRM has been missing or stalled for too long.
-
-        The LRM itself withdraws the report that it is missing.
-        """
-        published = DEFECTS_REPORT.read(snapshot, self._node)
-        defects = dict(published)
-        self.stall_watch.update(defects, snapshot, self._node, now_s, counts=has_lock)
+    def make_reports(self, snapshot: Snapshot, now_s: float, *, is_missing: bool) -> dict[str, JSON]:
+        """Return the report of a defect, if the LRM has been missing for too long. The LRM itself withdraws it."""
         self.absence_time.observe(now_s, holds=is_missing)
-        if self.absence_time.elapsed_s >= self.limit_s:
-            defects[NO_LRM] = "its LRM does not run, or cannot take its lock"
-        writes = DEFECTS_REPORT.make_writes(self._node, defects, published)
-        is_marked = status_summary_of(snapshot).nodes.get(self._node) == "fence"
-        if is_marked and self.stall_watch.stall_time.is_running:  # the LRM may fail before it reads the mark
-            writes[mark_key(self._node)] = True
-        return writes
+        if self.absence_time.elapsed_s < self.limit_s:
+            return {}
+        published = DEFECTS_REPORT.read(snapshot, self._node)
+        defects = published | {NO_LRM: "its LRM does not run, or cannot take its lock"}
+        return DEFECTS_REPORT.make_writes(self._node, defects, published)

@@ -78,7 +78,7 @@ class RunningJobs:
 
     def record_end(self, outcome: Outcome) -> None:
         del self.running[outcome.sid], self._began_s[outcome.sid]
-        if not outcome.is_self_reporting:
+        if not (outcome.is_self_reporting and is_ready(outcome.health)):  # no notice ends the pause of a repair
             self.self_reporting.discard(outcome.sid)
 
     def record_notice(self, sid: str, now_s: float) -> None:
@@ -119,13 +119,14 @@ class CrashCounter:
         self._since_s: dict[str, float] = {}
         """By service: when it was last started here, or found to have crashed."""
 
-    def add_limits(self, job: Job, duties: NodeDuties) -> Job:
+    def add_limits(self, job: Job, duties: NodeDuties, now_s: float) -> Job:
         """Return the job with the consequences of one more crash."""
         if job.state == "watch" and job.sid not in self.watched:
             return replace(job, is_exit_expected=True)
         crashes = self._changes.get_crash_loop(job.sid, duties).crashes
         is_at_limit = (crashes + 1) % self._get_limit(job.sid, duties) == 0
-        return replace(job, crash_looping=is_at_limit, is_repair_paused=crashes >= remedies.MAX_QUICK_REPAIRS)
+        is_paused = job.state == "watch" and not job.restart and self.is_restart_paused(job.sid, duties, now_s)
+        return replace(job, crash_looping=is_at_limit, is_repair_paused=is_paused and not is_at_limit)
 
     def _get_limit(self, sid: str, duties: NodeDuties) -> int:
         return duties.resource_or_default(sid).crash_limit or self._timing.crash_limit
@@ -135,8 +136,8 @@ class CrashCounter:
         loop = self._changes.get_crash_loop(job.sid, duties)
         return job.state == "started" and loop.is_down and waited_s < remedies.find_restart_pause_s(loop, self._timing)
 
-    def is_upkeep_paused(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
-        """Whether the pause since the last start still lasts. A job of the upkeep finds a crash and starts at once."""
+    def is_restart_paused(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
+        """Whether the pause since the last start still lasts, for a job that would find a crash and start at once."""
         pause_s = remedies.find_restart_pause_s(self._changes.get_crash_loop(sid, duties), self._timing)
         return now_s - self._since_s.get(sid, -inf) < pause_s
 
@@ -422,7 +423,7 @@ class JobQueue:
             and self.node_checks.are_passing(sid)
             and not workers.is_busy(sid)
             and not self.retries.is_stop_paused(sid, Purpose.UPKEEP.make_request_id(sid), now_s)
-            and not self.crashes.is_upkeep_paused(sid, duties, now_s)
+            and not self.crashes.is_restart_paused(sid, duties, now_s)
             and now_s - workers.last_started_s[sid] >= self.timing.monitor_s
         ]
         self.upkeep_job = None
@@ -488,7 +489,7 @@ class JobQueue:
             return None
         tries = len(self.retries.failed_starts_s.get(record.request_id, ()))
         job = duties.make_job(sid, record, executed=outcome != "", tries=tries, restart=restart)
-        return job and self.crashes.add_limits(job, duties)
+        return job and self.crashes.add_limits(job, duties, now_s)
 
     def _is_check_due(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
         interval_s = self.timing.monitor_s

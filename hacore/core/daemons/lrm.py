@@ -311,7 +311,7 @@ class Lrm(Daemon):
         The state changed before the interrupted action, so the next round continues after it, as if the action had no
         answer; the tables provide for that in every state. That round reads no documents, which may have caused the
         exception. So even if each attempt fails, the lock is renewed in between, and services are left alone.
-        If that lasts, the node's CRM reports a defect.
+        If that lasts, a CRM reports a defect.
         """
         self.granted = self.quorate = False
         self.deadline.was_accepted = False
@@ -557,11 +557,7 @@ class Lrm(Daemon):
         reports |= yield from self._run_node_checks()
         if self.quorate:
             reports |= self.defects.make_reports(
-                self.snapshot,
-                self.duties,
-                self.now_s,
-                can_open_watchdog=self.deadline.can_open(),
-                can_write=self.granted,
+                self.snapshot, self.duties, self.now_s, can_open_watchdog=self.deadline.can_open()
             )
         self.round.is_start_cleared = self.jobs.start_gate.list_unchecked() != unchecked
         return reports

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import ClassVar
 
 from hacore.core.daemons.base import Evaluators, StateMachine, performs
@@ -117,12 +118,11 @@ class Worker(StateMachine):
         is_routine_repair = self.observation.is_repairable and not self.observation.failed_member
         return self.job.crash_looping and not (self.state == "begin" and is_routine_repair)
 
-    def _is_repairable(self) -> bool:
-        is_paused = self.job.is_repair_paused and self.observation.failed_member != ""
-        return self.observation.is_repairable and not is_paused
-
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        self.observation = yield from ask(Probe(self.job.sid, self.job.config))
+        found = self.observation = yield from ask(Probe(self.job.sid, self.job.config))
+        if self.job.is_repair_paused and self.state == "begin" and found.is_repairable and found.failed_member:
+            # The other members keep running. The states of the parts show the failure until a later job repairs it.
+            self.observation = replace(found, state="running", is_repairable=False)
 
     evaluators: ClassVar[Evaluators[Worker]] = {
         protocol.IN_ERROR: lambda worker: worker.job.state == "error",
@@ -140,7 +140,7 @@ class Worker(StateMachine):
         protocol.CRASH_LOOPING: lambda worker: worker._is_crash_looping(),
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
-        protocol.REPAIRABLE: lambda worker: worker._is_repairable(),
+        protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
         protocol.BUSY: lambda worker: worker.observation.busy is not None,
         protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
         protocol.URGENT: lambda worker: worker.job.is_urgent and not worker._is_upgrading(),

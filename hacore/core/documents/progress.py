@@ -38,7 +38,7 @@ def progress_key(node: str, daemon: str) -> str:
 
 
 def mark_key(node: str) -> str:
-    """Return the key that a CRM rewrites while its node is marked for fencing, and the node's LRM is stalled."""
+    """Return the key that a CRM rewrites while the node is marked for fencing, and its LRM is stalled."""
     return heartbeat_key(f"{node}/mark")
 
 

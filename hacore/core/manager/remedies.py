@@ -82,8 +82,8 @@ def explain_sparing(
     In ``status``, the nodes that are about to be fenced must be marked. ``votes`` is None if they are unknown.
     """
     faults = find_faults(snapshot, node)
-    if other := _find_node_with_same_fault(status, node, faults):
-        return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
+    if reason := _explain_shared_cause(status, node, faults):
+        return reason
     if all(other == node or DEFECTS_REPORT.read(snapshot, other) for other in status.online_nodes()):
         return "no other node could take its services"
     overdue = (subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue)
@@ -94,14 +94,32 @@ def explain_sparing(
     return explain_quorum_cost(snapshot, status, votes, node)
 
 
-def can_fence_for_failed_stop(snapshot: Snapshot, status: Status, votes: Votes | None, node: str) -> bool:
-    """Whether ``fence_if_stuck`` may take effect on the node. The decision cannot wait for a count of the votes."""
-    return not (_find_node_with_same_fault(status, node, [HANG]) or explain_quorum_cost(snapshot, status, votes, node))
+def may_fence_for_stop(resource: Resource, answer: str) -> bool:
+    """Whether this answer of its LRM may have the service's node fenced, if the rule permits that."""
+    return resource.fence_if_stuck and answer in {"stuck", "unknown"}
 
 
-def _find_node_with_same_fault(status: Status, node: str, kinds: Collection[str]) -> str:
-    others = (other for other in sorted(status.failures) if other != node)
-    return next((it for it in others for kind in kinds if _FAULT_PREFIX + kind in status.failures[it]), "")
+def explain_sparing_for_stop(
+    snapshot: Snapshot, status: Status, votes: Votes | None, node: str, overcome: Collection[NodeFailure] = ()
+) -> str:
+    """Return why ``fence_if_stuck`` has no effect on the node now; "" if it has.
+
+    ``overcome``: the failures whose wait, which doubles with their number, has ended.
+    """
+    if reason := _explain_shared_cause(status, node, [HANG]) or explain_quorum_cost(snapshot, status, votes, node):
+        return reason
+    has_waiting = any((record.node, record.state) == (node, "fence") for record in status.services.values())
+    is_fenced_anyway = has_waiting or status.nodes.get(node) == "fence"
+    if is_fenced_anyway or NodeFailure(node, FAILED_STOP) not in status.node_failures().difference(overcome):
+        return ""
+    return "it has had the same fault recently, so each further fencing waits longer"
+
+
+def _explain_shared_cause(status: Status, node: str, kinds: Collection[str]) -> str:
+    for other in sorted(status.failures):
+        if other != node and any(_FAULT_PREFIX + kind in status.failures[other] for kind in kinds):
+            return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
+    return ""
 
 
 def _is_worth_reset(subject: str, status: Status, resources: Mapping[str, Resource], node: str) -> bool:
@@ -139,8 +157,6 @@ def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes | None,
 MIN_STABLE_S = 60.0
 STABLE_FACTOR = 4
 """A crash loop ends with a run that is this many times as long as its longest one, and lasts MIN_STABLE_S."""
-MAX_QUICK_REPAIRS = 3
-"""After this many crashes in a row, a failed member is no longer restarted at once: its group stops, and pauses."""
 
 
 def add_crash(loop: CrashLoop, cause: str, run_s: float, limit: int) -> CrashLoop:

@@ -76,6 +76,8 @@ class NodeObservations:
     """The node checks that are failing on online nodes."""
     votes: Votes | None = None
     """The votes for the store's quorum; None if they are unknown."""
+    is_counting_votes: bool = False
+    """Whether the votes are unknown only because their count has just begun."""
     elected: bool = False
     """Whether this CRM has become master in this round."""
     repeated: bool = False
@@ -221,9 +223,8 @@ class RoundState:
             self.invalidate_nodes()
 
     def can_fence_for_failed_stop(self, node: str) -> bool:
-        return remedies.can_fence_for_failed_stop(
-            self.snapshot, self.status_for_placement(), self.observations.votes, node
-        )
+        status, seen = self.status_for_placement(), self.observations
+        return not remedies.explain_sparing_for_stop(self.snapshot, status, seen.votes, node, seen.overcome_failures)
 
     def can_stay(self, sid: str, record: ServiceRecord) -> bool:
         """Whether :func:`placement.choose_node` would certainly let the service stay on its node.

@@ -12,7 +12,7 @@ from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, Resource, S
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node
-from hacore.core.manager.remedies import FAILED_STOP
+from hacore.core.manager.remedies import FAILED_STOP, may_fence_for_stop
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
@@ -36,6 +36,7 @@ class ServiceStep:
         "chosen_node",
         "command",
         "condition",
+        "may_fence",
         "new",
         "old",
         "resource",
@@ -54,6 +55,9 @@ class ServiceStep:
         has_started = (self.old.state, self.answer) == ("started", "success")
         if has_started and not is_ready(self.condition.lrm.health.get(self.old.request_id, {})):
             self.answer = ""  # a start lasts until the service is healthy
+        self.may_fence = may_fence_for_stop(self.resource, self.answer)
+        if self.may_fence and round_state.observations.is_counting_votes:
+            self.answer = ""  # a stop that has ended in the state error gets no second chance to fence
         self.command = round_state.pending[sid].text.split() if sid in round_state.pending else _NO_COMMAND
         self.verb = self.command[0]
         self.chosen_node: str | None = None
@@ -361,8 +365,7 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        may_fence_later = case.answer == "unknown"  # when the rule for remedies permits it
-        if not (case.verb or case.depends_on_reports or may_fence_later or case.is_move_paused()):
+        if not (case.verb or case.depends_on_reports or case.may_fence or case.is_move_paused()):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)

@@ -329,7 +329,7 @@ class Job:
     crash_looping: bool = False
     """Whether the service has exited so often lately that one more unexpected exit counts as a failed start."""
     is_repair_paused: bool = False
-    """Whether the service has crashed so often in a row that a failed member must not be restarted at once."""
+    """Whether a failed member stays down for now, because the pause of its group's crash loop still lasts."""
     is_exit_expected: bool = False
     """Whether the service may have been ended on purpose since its last check, as by a shutdown of its node."""
     shared_storage: bool = True

@@ -174,6 +174,17 @@ def test_node_whose_rounds_keep_failing_loses_its_service(failing: tuple[str, ty
 
 
 @pytest.mark.parametrize("kind", [Spawn, Read])
+def test_node_whose_two_daemons_fail_loses_its_service(kind: type) -> None:
+    cluster = make_cluster()
+    cluster.sim.nodes["n1"].failing_requests.update({("lrm", kind), ("crm", Read)})
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.wait_until(REACTION_S + TIMING.isolation_s, lambda: cluster.is_running_elsewhere(APP, "n1"))
+    cluster.sim.nodes["n1"].failing_requests.clear()
+    cluster.wait_until(REACTION_S, lambda: not cluster.list_warnings("n1"))
+    assert cluster.boot_numbers() == [2, 1, 1]
+
+
+@pytest.mark.parametrize("kind", [Spawn, Read])
 def test_rounds_that_fail_on_all_nodes_reset_none(kind: type) -> None:
     cluster = make_cluster()
     for node in cluster.sim.nodes.values():

@@ -12,7 +12,8 @@ from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start
+from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start, Stop
+from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.part_faults import ANY
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -48,7 +49,7 @@ class QuorateCluster(SimulatedCluster):
 
     def find_warning(self, code: WarningCode, subject: str) -> str:
         view = ClusterView(self.sim.store.read(("",)), self.sim.now)
-        return next((it.text for it in find_conditions(view) if (it.code, it.subject) == (code, subject)), "")
+        return "\n".join(it.text for it in find_conditions(view) if (it.code, it.subject) == (code, subject))
 
     def begin_crash_loop(self, sid: str, node: str = ANY, part: str = "", uptime_s: float = 2.0) -> None:
         self.sim.run(3)  # until the start is confirmed
@@ -138,6 +139,33 @@ def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> No
     cluster.sim.run(120)
     assert cluster.boot_numbers() == [2, 1, 1]
     assert cluster.operator.is_running(DB, OTHER)
+    warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
+    assert "has --fence-if-stuck, but n2 is not fenced, because n1 has had the same fault" in warning
+
+
+def test_fencing_for_a_stop_waits_longer_each_time() -> None:
+    cluster = QuorateCluster(APP, DB, home=NodeAffinity([APP], {"n1": 1}, strict=True))
+    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.sim.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster.begin_crash_loop(APP)
+    cluster.wait_until(400, lambda: len(cluster.starts) == 3)
+    cluster.sim.run(30)
+    warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
+    assert "has --fence-if-stuck, but n1 is not fenced, because it has had the same fault recently" in warning
+    cluster.wait_until(200, lambda: len(cluster.starts) == 4)
+    first_s, _, third_s = cluster.list_pauses_s(APP)
+    assert third_s > first_s + 2 * cluster.sim.timing.failback_delay_s
+
+
+def test_services_that_are_stuck_on_one_node_share_its_fencing() -> None:
+    cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"))
+    cluster.sim.run(10)
+    for sid in (APP, DB):
+        cluster.operator.configure(sid, Resource(cluster.operator.find_nodes(sid)[0], fence_if_stuck=True))
+    cluster.sim.services.stuck.update((APP, DB))
+    for sid in (APP, DB):
+        cluster.operator.request(sid, "stopped")
+    cluster.wait_until(60, lambda: all(cluster.operator.service_state(sid) == "stopped" for sid in (APP, DB)))
 
 
 # -------------------------------------------------------------------------------------------------------- crash loops
@@ -153,6 +181,26 @@ def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limi
         cluster.sim.run(5)
         assert "the first cause was: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid)
     assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.sim.timing.max_start_pause_s
+
+
+def test_earlier_members_keep_running_during_the_pauses_of_a_crash_loop() -> None:
+    cluster = QuorateCluster(GROUP)
+    cluster.operator.configure(GROUP, Resource("n1", crash_limit=100))
+    cluster.begin_crash_loop(GROUP, part=GROUP_PARTS[-1])
+    requests: list[type] = []
+    cluster.sim.before_request = lambda _, request: requests.append(type(request))
+    cluster.sim.run(100)
+    assert (RestartMembers in requests, Stop in requests) == (True, False)
+    cluster.wait_until(30, lambda: "until its restart" in cluster.find_warning(WarningCode.SERVICE_PROBLEM, GROUP))
+    cluster.sim.services.crash("n1", GROUP, GROUP_PARTS[0])
+    cluster.wait_until(cluster.sim.timing.monitor_s + 2, lambda: Stop in requests)
+
+
+def test_crash_limit_moves_a_group_whose_repairs_pause() -> None:
+    cluster = QuorateCluster(GROUP)
+    cluster.operator.configure(GROUP, Resource("n1", crash_limit=6))
+    cluster.begin_crash_loop(GROUP, "n1", GROUP_PARTS[-1])
+    cluster.wait_until(100, lambda: cluster.operator.find_nodes(GROUP) not in ([], ["n1"]))
 
 
 def test_crash_after_a_stable_run_is_restarted_at_once() -> None:

@@ -50,7 +50,7 @@ BUGS = {
     ),
     "a fencing costs the quorum": OperationBug(remedies.explain_quorum_cost, "2 * left >", "3 * left >=", "Calm"),
     "a shared hang resets each node": OperationBug(
-        remedies.explain_sparing, "if other != node and", "if False and", "Calm"
+        remedies._explain_shared_cause, "if other != node and", "if False and", "Calm"
     ),
     "a crash loop never slows down": OperationBug(remedies.find_restart_pause_s, "loop.crashes - 1", "0", "Calm"),
     "failed starts never slow down": OperationBug(durations.start_pause_s, "2.0 **", "1.0 **", "Calm"),

@@ -402,6 +402,7 @@ def test_stalled_lrm_is_reported_until_it_completes_a_round(crm: CrmBench, excus
     def report(at_s: float) -> dict[str, JSON]:
         crm.put("lock/agent/n1", Lock("" if excuse == "released" else "n1"))
         crm.put(heartbeat_key("n1"), {"at_s": at_s})
+        crm.put("heartbeat/n1/crm", {"at_s": at_s})
         crm.read(at_s=at_s)
         return crm.serve(crm.daemon.make_reports())
 
@@ -525,17 +526,37 @@ def test_service_with_an_invalid_configuration_keeps_its_record(crm: CrmBench) -
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("hangs/n2", {WEB: False}), ("defects/n2", {"lrm": ""}), (RESOURCES, {WEB: Resource("n2", fence_if_stuck=True)})],
+    [("hangs/n2", {WEB: False}), ("defects/n2", {"lrm": ""}), ("lrm/n2", {"results": {"7": "stuck"}})],
 )
 def test_only_the_master_counts_votes_and_only_if_it_may_need_them(key: str, value: object) -> None:
     crm, votes = CrmBench(), requests.Votes(3, {"n1": 1})
     crm.answers[requests.CountVotes] = votes
+    crm.put(RESOURCES, {WEB: Resource("n2", fence_if_stuck=True)})
+    crm.put(STATUS, Status(services={WEB: ServiceRecord("request_stop", "n2", "7")}))
     crm.enter("master")
     assert crm.observe(101, *NODES).votes is None
     crm.put(key, value)
     assert crm.observe(102, *NODES).votes == votes
     crm.enter("standby")
     assert crm.observe(103, *NODES).votes is None
+
+
+def test_failed_stop_waits_for_the_votes_but_not_for_ever() -> None:
+    crm = CrmBench()
+
+    def decide(at_s: float) -> str:
+        crm.observe(at_s, *NODES)
+        written = crm.daemon.decisions.latest.writes.get(STATUS, crm.store[STATUS].value)
+        return str(written["services"][WEB]["state"])
+
+    crm.answers[requests.CountVotes] = None
+    crm.enter("master")
+    crm.observe(100, *NODES)
+    crm.put(RESOURCES, {WEB: Resource("n2", "stopped", fence_if_stuck=True)})
+    nodes = dict.fromkeys(NODES, "online")
+    crm.put(STATUS, Status(nodes=nodes, services={WEB: ServiceRecord("request_stop", "n2", "7")}))
+    crm.put("lrm/n2", {"results": {"7": "stuck"}})
+    assert [decide(101), decide(102), decide(101 + TIMING.offline_s)] == ["request_stop", "request_stop", "fence"]
 
 
 @pytest.mark.parametrize(

@@ -379,7 +379,11 @@ def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
     assert (outcome.code, [it for it in asked if isinstance(it, EmitEvent)]) == ("unknown", [])
 
 
-@pytest.mark.parametrize(("failed_member", "code"), [("proc:db", "down"), ("", "success")])
-def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str, code: str) -> None:
+@pytest.mark.parametrize("failed_member", ["proc:db", ""])
+def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> None:
     found = Observation("broken", failed_member, is_repairable=True)
-    assert watch_group(found, Observation("running"), is_repair_paused=True)[0].code == code
+    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, is_repair_paused=True))
+    probes = iter([found, Observation("running")])
+    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    assert (outcome.code, outcome.failed_member) == ("success", "")
+    assert any(isinstance(it, RestartMembers) for it in asked) == (not failed_member)
