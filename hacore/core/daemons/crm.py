@@ -12,6 +12,7 @@ from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
+from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.core.documents.service_facts import get_facts_basis
@@ -484,6 +485,8 @@ class Crm(Daemon):
         heartbeats = yield from super().make_heartbeat()
         if self.is_shutting_down:
             heartbeats[heartbeat_key(self.node)][DEPARTED] = True
+            at_s = heartbeats[heartbeat_key(self.node)]["at_s"]
+            heartbeats[progress_key(self.node, self.name)] = dump(LastRound(at_s, is_leaving=True))
         return heartbeats
 
     def make_reports(self) -> RequestGenerator[dict[str, JSON]]:

@@ -11,9 +11,9 @@ from collections.abc import Container, Iterable, Mapping
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
-from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall
+from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall, progress_key, read_progress
 from hacore.core.documents.schema import Status, lrm_of, settings_of, status_summary_of
-from hacore.core.manager.node_lifecycle import has_released_lock
+from hacore.core.manager.node_lifecycle import has_released_lock, is_from_this_boot
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import HANG_NOTICE, JSON, STATE_DISK, Outcome, Snapshot
 
@@ -47,6 +47,13 @@ class Stopwatch:
         self._observed_s = now_s if holds else None
 
 
+def _was_stopped(snapshot: Snapshot, node: str, daemon: str) -> bool:
+    """Whether the daemon has shut down in order since its node has booted."""
+    key = progress_key(node, daemon)
+    progress = read_progress(snapshot, key)
+    return progress is not None and progress.is_leaving and is_from_this_boot(snapshot, key, node)
+
+
 class StallWatch:
     """A CRM's reports of stalled daemons. These cannot report each other, because one error may stall both."""
 
@@ -70,7 +77,7 @@ class StallWatch:
             for daemon in counting:
                 if not is_stalled(snapshot, node, daemon, self._timing):
                     defects.pop(name_stall(daemon), None)
-                elif node in counting[daemon]:
+                elif node in counting[daemon] and not _was_stopped(snapshot, node, daemon):
                     time = self._times[node, daemon] = earlier.get((node, daemon)) or Stopwatch(self._timing)
                     time.observe(now_s, holds=True)
                     if 0 < settings_of(snapshot).hang_limit_s <= time.elapsed_s:

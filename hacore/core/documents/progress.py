@@ -31,6 +31,8 @@ class LastRound(msgspec.Struct, frozen=True, omit_defaults=True):
     """By the node's time of day."""
     unconfirmed: list[str] = []
     """Of an LRM: the request ids of the services that it has reported as running, but has not seen running lately."""
+    is_leaving: bool = False
+    """Of a CRM: whether it was asked to shut down, so that the end of its rounds is no defect."""
 
 
 def progress_key(node: str, daemon: str) -> str:

@@ -61,6 +61,7 @@ class CrmMachine(FaultyStoreHost):
         self._start_crm()
         self.handlers |= {
             requests.DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
+            requests.CountVotes: lambda _: None,
             requests.PowerOff: lambda request: self.power_offs.append((request, self.store[LOCK].revision)),
             requests.CollectPowerOutcomes: self._collect_power_outcomes,
             requests.CollectLeaseRequests: self._collect_lease_requests,
