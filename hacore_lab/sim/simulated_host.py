@@ -31,7 +31,8 @@ from hacore.core.evidence.observations import (
     Unknown,
 )
 from hacore.core.evidence.storage import Barriers, find_pending_writes
-from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_own_parts, list_relevant
+from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_linked, list_own_parts, list_relevant
+from hacore.core.evidence.units import list_parts as list_unit_parts
 from hacore.core.operations.driver import (
     Claiming,
     Config,
@@ -223,7 +224,8 @@ class Replicas:
                 yield from self._await_device(worker, name)
             if worker.alive:
                 self._refusals[worker.node, name] = refusal
-                start(worker, request)
+                if (answer := start(worker, request)) is not ANSWER_LATER:
+                    self.sim.answer(worker, answer)
 
         self._run(worker.node, name, prepare(), worker.root)
         return ANSWER_LATER
@@ -353,7 +355,8 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
             return _observe_timer("inactive", _RUNNING_JOB if is_running else _IDLE_JOB)
         has_crashed = service in self._services.empty_wrappers[self.node]
         units = _RUNNING_UNITS if is_running else _CRASHED_UNITS if has_crashed else _ENDED_UNITS
-        return (Units([units[name] for name in list_own_parts(_WRAPPER, _LINKS)]),)
+        linked = {name: _LINKS[name] for name in list_linked(_WRAPPER, _LINKS)}
+        return (Units([units[name] for name in list_unit_parts(_WRAPPER, linked)]),)
 
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)

@@ -8,7 +8,7 @@ from math import inf
 
 from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
-from hacore.core.operations.driver import Part
+from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose
 from hacore.core.protocol.table import Table
 from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision, Supervisor
@@ -102,7 +102,11 @@ class SimulatedSupervision(Supervision):
         if task.kind != "monitor" and task.job.purpose is not Purpose.SHUTDOWN:
             self._sim.checker.on_service_action(node, sid, task.kind)
         was_running = sid in node.running
-        task.run()
+        try:  # unlike PartTask.run, which would take a violation or a bug for a failure of the part
+            task.result = task.work()
+        except ServiceError as problem:
+            task.problem = problem
+        task.is_done = True
         if task.kind == "start" and sid in node.running:
             node.copies.discard(sid)  # it is the legitimate instance now
             if not was_running:

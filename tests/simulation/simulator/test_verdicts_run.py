@@ -21,6 +21,7 @@ NOT_CALLED = {
     "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
     "units.is_abandoned": "the same",
+    "units.list_unbound": "the same: it lists the units that need a stop request of their own",
     "units.explain_failed_start": "it words the error of a start; the probe after the start decides",
 }
 """Patterns of the public functions that the simulator need not call, each with the reason."""
