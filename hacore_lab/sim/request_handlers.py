@@ -13,7 +13,7 @@ from hacore.core.daemons.worker import undetermined_outcome
 from hacore.core.documents.checks import parse_check
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
-from hacore.core.evidence.reset import find_reset_reasons, list_declarations
+from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.searches import CopySearch, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
@@ -550,7 +550,7 @@ class RequestHandler:
         survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
         visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
-        reasons = find_reset_reasons(list_declarations(request.jobs), survivors, storage)
+        reasons = find_reset_reasons(request.jobs, survivors, storage)
         node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())
         return node.reset_reasons
 

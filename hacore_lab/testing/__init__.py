@@ -9,7 +9,6 @@ from typing import Any
 
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.side_effects import list_unexplained
-from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import Config, Containment, ServiceError, Starters
 from hacore.core.operations.searches import shows_copy
 from hacore.core.operations.service import Service
@@ -40,12 +39,12 @@ class ServiceCalls:
 
     def probe(self, sid: str, config: Config) -> bool:
         """True if the service runs, False if it has ended. Raises :class:`ServiceBrokenError`, or else if unknown."""
-        found = self._open(sid, config).observe(Context())
-        if found.state == "broken":
-            raise ServiceBrokenError(found.decisive.explain())
-        if found.state == "unknown":
-            raise ServiceError(found.decisive.explain())
-        return found.state == "running"
+        found = self._open(sid, config).observe()
+        expected = "running" if any(part.state == "running" for part in found) else "stopped"
+        for part in found:
+            if part.state != expected:
+                raise (ServiceError if part.state == "unknown" else ServiceBrokenError)(part.explain())
+        return expected == "running"
 
     def probe_copy(self, sid: str, config: Config) -> bool:
         """Whether the search for second copies would find any part."""
@@ -54,7 +53,7 @@ class ServiceCalls:
 
     def list_main_pids(self, sid: str, config: Config) -> list[int]:
         """Return the processes whose exit makes a probe due at once."""
-        return [pid for part in self._open(sid, config).observe(Context()).parts for pid in part.list_main_pids()]
+        return [pid for part in self._open(sid, config).observe() for pid in part.list_main_pids()]
 
     def start(self, sid: str, config: Config) -> None:
         """Start all parts, without waiting for the health checks that some bring along."""
@@ -80,15 +79,16 @@ class ServiceCalls:
     def list_side_effects(self, sid: str, config: Config) -> list[str]:
         """End the start as a worker's probe does, and return what has appeared meanwhile and would be a warning."""
         service = self._open(sid, config)
-        appeared = service.update_side_effects(service.observe(Context()).parts)
+        appeared = service.update_side_effects(service.observe())
         if appeared is None:
             raise ServiceError(f"{sid}: its side effects cannot be examined")
         return list_unexplained(appeared, service.footprints.holds, ())
 
     def adopt(self, sid: str, config: Config) -> None:
         service = self._open(sid, config)
-        running = service.observe(Context()).running
-        service.adopt([part for part in service.parts if part.sid in running or not service.is_group])
+        for part, found in zip(service.parts, service.observe(), strict=True):
+            if found.state == "running" or not service.is_group:
+                service.adopt(part)
 
     def stop(self, sid: str, config: Config, timeout_s: float | None) -> None:
         supervisor = self._supervise(service := self._open(sid, config))

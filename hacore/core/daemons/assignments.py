@@ -414,10 +414,8 @@ class StatusChanges:
         self.obsolete_problems.update(sid for sid in duties.lrm_status.problems if _runs_elsewhere(sid, duties))
 
     def record_start(self, outcome: Outcome, duties: NodeDuties, now_s: float) -> None:
-        """Keep that a required service was started, or that a member of it has failed which is not optional."""
-        if outcome.sid not in duties.required_by:
-            return
-        if outcome.started or outcome.failed_member:
+        """Keep that a required service was started, or that a member of it has failed."""
+        if outcome.sid in duties.required_by and (outcome.started or outcome.failed_member):
             self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
 
     def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
@@ -430,7 +428,7 @@ class StatusChanges:
 
     def record_side_effects(self, outcome: Outcome, duties: NodeDuties) -> None:
         """Keep what the last probe has found, unless it could not find out."""
-        known = self.side_effects.get(outcome.sid, duties.lrm_status.side_effects.get(outcome.sid, []))
+        known = self.get_side_effects(duties).get(outcome.sid, [])
         if outcome.side_effects is not None and list(outcome.side_effects) != known:
             self.side_effects[outcome.sid] = list(outcome.side_effects)
 

@@ -71,7 +71,7 @@ class RunningJobs:
         self.starting = self.running[job.sid] = job
         self.last_started_s[job.sid] = self._began_s[job.sid] = round_start_s
         self.self_reporting.add(job.sid)  # already now, because a notice may precede the outcome
-        if job.state in {"started", "watch"}:
+        if job.wants_running:
             self.kept.add(job.sid)
         else:
             self.kept.discard(job.sid)
@@ -153,7 +153,7 @@ class CrashCounter:
             self.watched.discard(job.sid)
         else:
             self.watched.add(job.sid)
-        if job.state in {"started", "watch"}:
+        if job.wants_running:
             self._follow_run(outcome, duties, now_s, has_crashed=has_crashed)
         else:
             self._since_s.pop(job.sid, None)
@@ -329,7 +329,7 @@ class JobQueue:
         """Count a service as running until its next check is overdue, if the job has found it running."""
         self._confirmed_until_s.pop(job.sid, None)
         runs = not outcome.busy.is_paused if outcome.busy else outcome.code == "success"
-        if runs and job.state in {"started", "watch"}:
+        if runs and job.wants_running:
             interval_s = self.timing.search_s if job.sid in self.workers.self_reporting else self.timing.monitor_s
             self._confirmed_until_s[job.sid] = now_s + interval_s + self.timing.overdue_s
 

@@ -81,18 +81,12 @@ def validate_checks(sid: str, resource: Resource) -> None:
     """Raise InvalidInputError if a health check of the service is invalid, or belongs to no member."""
     if resource.health:
         parse_check(resource.health, f"the health check of {sid}")
+    members = [part.partition(":")[2] for part in resource.part_ids()]
     for name, settings in resource.member_health.items():
-        get_part_id(sid, resource, name)
+        if name not in members:
+            known = ", ".join(members) or "none"
+            raise InvalidInputError(f"{sid} has no member {name!r}; its members: {known}")
         parse_check(settings, f"the health check of {name} in {sid}")
-
-
-def get_part_id(sid: str, resource: Resource, name: str) -> str:
-    """Return the id of the group's member with this name. Raises InvalidInputError."""
-    ids = {part.partition(":")[2]: part for part in resource.part_ids()}
-    if name not in ids:
-        known = ", ".join(ids) or "none"
-        raise InvalidInputError(f"{sid} has no member {name!r}; its members: {known}")
-    return ids[name]
 
 
 def is_ready(health: Mapping[str, Health]) -> bool:

@@ -2,7 +2,7 @@
 
 The LRM's host runs the checks, each at its own interval, and no worker waits for one.
 
-1. A check begins, with its start period, when its part is found running; that of a whole group, when all its required
+1. A check begins, with its start period, when its part is found running; that of a whole group, when all its
    parts are. It ends with the next stop, when the record leaves the state ``started``, and when a probe finds the
    service locked, as for a backup.
 2. An unhealthy part has failed, like one that has crashed. The parts after it start only when its check has passed.
@@ -12,7 +12,7 @@ The LRM's host runs the checks, each at its own interval, and no worker waits fo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, Check, CheckCounter, CheckResult, parse_check
@@ -77,11 +77,6 @@ class HealthTracker:
         """Return the result of each check that runs, by part or WHOLE."""
         invalid = Health(UNKNOWN, "its settings are invalid")
         return {part: monitor.health if monitor else invalid for part, monitor in self.monitors.get(sid, {}).items()}
-
-    def retain(self, sids: Collection[str]) -> None:
-        """End the checks of all other services."""
-        for sid in self.monitors.copy().keys() - sids:
-            self.follow(sid, {}, 0.0)
 
 
 def find_detection_s(checks: Iterable[JSON]) -> float:

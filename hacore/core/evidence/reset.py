@@ -8,30 +8,14 @@ finding can only veto it: a wrong finding may cause a reset, but does not preven
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from hacore.core.evidence.observations import Unknown
 from hacore.core.protocol.requests import Job
 
 
-@dataclass(frozen=True)
-class Declaration:
-    """What the operator has declared about a service."""
-
-    sid: str
-    is_safe_to_kill: bool
-    shared_storage: bool
-    """False if the service writes to no shared storage, so that the storage of its node is no veto."""
-
-
-def list_declarations(jobs: Iterable[Job]) -> list[Declaration]:
-    """Return the declarations for the services of these jobs."""
-    return [Declaration(job.sid, job.is_safe_to_kill, job.shared_storage) for job in jobs]
-
-
 def find_reset_reasons(
-    declarations: Iterable[Declaration], survivors: Mapping[str, str | Unknown], storage: Sequence[str] | Unknown
+    jobs: Iterable[Job], survivors: Mapping[str, str | Unknown], storage: Sequence[str] | Unknown
 ) -> dict[str, str]:
     """Return the services that require a reset, each with a sentence that names it. Without any, the node stays up.
 
@@ -39,21 +23,21 @@ def find_reset_reasons(
     without an entry counts as unknown. ``storage``: the shared storage that the node has had since it booted.
     """
     reasons = {}
-    for declaration in declarations:
-        survivor = survivors.get(declaration.sid, Unknown("its check took too long"))
-        if reason := _explain(declaration, survivor, storage):
-            reasons[declaration.sid] = f"{declaration.sid} {reason}"
+    for job in jobs:
+        survivor = survivors.get(job.sid, Unknown("its check took too long"))
+        if reason := _explain(job, survivor, storage):
+            reasons[job.sid] = f"{job.sid} {reason}"
     return reasons
 
 
-def _explain(declaration: Declaration, survivor: str | Unknown, storage: Sequence[str] | Unknown) -> str:
-    if not declaration.is_safe_to_kill:
+def _explain(job: Job, survivor: str | Unknown, storage: Sequence[str] | Unknown) -> str:
+    if not job.is_safe_to_kill:
         return "is not declared safe to kill"
     if isinstance(survivor, Unknown):
         return f"may not be contained: {survivor.text}"
     if survivor:
         return f"is not contained: {survivor}"
-    if not declaration.shared_storage:
+    if not job.shared_storage:
         return ""
     if isinstance(storage, Unknown):
         return f"may have pending writes to {storage.text}"

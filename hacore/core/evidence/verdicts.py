@@ -14,7 +14,7 @@ observation that supports it. So an observation that is missing or unknown never
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
 from enum import Enum
 from typing import Literal, NamedTuple, TypeAlias, assert_never
 
@@ -107,8 +107,9 @@ class Judgement(NamedTuple):
     @property
     def is_silent(self) -> bool:
         """Whether the state is unknown because the service itself has not answered. If that lasts, it has failed."""
-        reports = (it for it in self.observations if isinstance(it, Report))
-        return self.state == "unknown" and any(report.state == "silent" for report in reports)
+        return self.state == "unknown" and any(
+            isinstance(it, Report) and it.state == "silent" for it in self.observations
+        )
 
     def list_main_pids(self) -> list[int]:
         """Return the processes whose exit makes the next monitor due at once."""
@@ -196,35 +197,10 @@ def _correct(report: Report, observations: Observations, context: Context) -> Re
             return Report("stopped", "the kernel does not have its resource")
         case "missing" if not context.was_started:
             return Report("stopped", report.text)
-        case "failed" | "error" if context.lacks_prerequisites and not context.was_started and _is_clear(kernel):
-            # Many agents fail without the disk that has their configuration.
-            return Report("stopped", report.text)
+        case "failed" | "error" if context.lacks_prerequisites and not context.was_started:
+            if judge_end(kernel).answer is YES:  # many agents fail without the disk that has their configuration
+                return Report("stopped", report.text)
     return report
-
-
-def _is_clear(kernel: Observations) -> bool:
-    return judge_end(kernel).answer is YES
-
-
-class GroupJudgement(NamedTuple):
-    """The verdicts about all parts of a service, in start order. A service that is no group is its only part."""
-
-    parts: Sequence[Judgement]
-    decisive: Judgement
-    """The part that decides the state."""
-    running: tuple[str, ...]
-
-    @property
-    def state(self) -> State:
-        """The state of the whole: running if all parts are, and stopped if all have ended."""
-        return "broken" if self.running and self.decisive.state == "stopped" else self.decisive.state
-
-
-def judge_group(parts: Sequence[Judgement]) -> GroupJudgement:
-    """Return the state of a service from those of its parts."""
-    running = tuple(part.sid for part in parts if part.state == "running")
-    expected = "running" if running else "stopped"
-    return GroupJudgement(parts, next((part for part in parts if part.state != expected), parts[0]), running)
 
 
 def is_being_upgraded(

@@ -56,19 +56,15 @@ def split_config(config: Config) -> tuple[dict[str, JSON], dict[str, JSON]]:
     return {key: value for key, value in config.items() if key not in at_once}, at_once
 
 
-def join_config(at_start: Config, at_once: Config) -> dict[str, JSON]:
-    """Return the configuration that :func:`split_config` splits into these parts."""
-    sections = {key: value for key, value in at_start.items() if isinstance(value, Mapping)}
-    return {
-        **at_start,
-        **{key: {**sections[key], **value} if key in sections else value for key, value in at_once.items()},
-    }
-
-
 def with_timeouts_of(config: Config, started: Config | None) -> Config:
     """Return the configuration with which a service was started, with the current timeouts; the current one if none is
     recorded."""
-    return config if started is None else join_config(started, split_config(config)[1])
+    if started is None:
+        return config
+    joined = dict(started)
+    for key, value in split_config(config)[1].items():
+        joined[key] = {**started[key], **value} if isinstance(started.get(key), Mapping) else value
+    return joined
 
 
 def possible_configs(config: Config, started: Config | None) -> list[Config]:

@@ -31,8 +31,7 @@ def is_present(host: ServiceHost, job: Job, working: Iterable[Job]) -> bool:
     def overlaps(sid: str, config: Config) -> bool:
         return not uses.isdisjoint(host.list_exclusive_uses(sid, config))
 
-    starting = (other for other in working if other.state in {"started", "watch"})  # a check may restart parts
-    if any(overlaps(other.sid, other.config) for other in starting):
+    if any(other.wants_running and overlaps(other.sid, other.config) for other in working):  # checks restart parts
         return True
 
     def list_overlapping(records: StartRecords) -> list[tuple[str, Config]]:
@@ -61,10 +60,11 @@ def _is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] 
     recorded = host.started.read(sid)
     for possible in possible_configs(config, recorded):
         found = Service(host, sid, possible, holds).observe(Context(was_started=recorded is not None))
-        if any(part.is_present for part in found.parts):
+        if any(part.is_present for part in found):
             return True
-        if found.state != "stopped":
-            raise ServiceError(found.decisive.explain())
+        for part in found:
+            if part.state != "stopped":
+                raise ServiceError(part.explain())
     return False
 
 

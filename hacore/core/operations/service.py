@@ -22,12 +22,10 @@ from hacore.core.evidence.verdicts import (
     NO,
     YES,
     Context,
-    GroupJudgement,
     Judgement,
     is_being_upgraded,
     judge,
     judge_end,
-    judge_group,
 )
 from hacore.core.operations.driver import (
     Claiming,
@@ -88,16 +86,11 @@ class Service:
     def __init__(
         self, host: ServiceHost, sid: str, config: Config, holds: Collection[str] = (), unrelated: Collection[str] = ()
     ) -> None:
-        self.host, self.sid = host, sid
+        self.host, self.sid, self.config = host, sid, config
         self.footprints = Footprints(host.side_effects, holds, unrelated)
         self.parts = host.list_parts(sid, config)
         self.is_group = self.parts[0].sid != sid
         self._drivers = {part.sid: host.get_driver(part.sid) for part in self.parts}
-
-    @property
-    def part_ids(self) -> list[str]:
-        """The parts of a group; none for other services."""
-        return [part.sid for part in self.parts] if self.is_group else []
 
     @property
     def works_while_alive(self) -> bool:
@@ -113,12 +106,16 @@ class Service:
 
     # --------------------------------------------------------------------------------------------------- observing
 
-    def observe(self, context: Context) -> GroupJudgement:
+    def observe(self, context: Context = Context()) -> list[Judgement]:  # noqa: B008 - immutable
         """Return the verdicts about all parts. In a group, the record of each part shows whether it was started."""
-        judgements = self._observe_parts(context)
-        if all(found.state == "stopped" for found in judgements) and (held := self.observe_declared()):
-            judgements = [judge(part.sid, held) for part in self.parts]
-        return judge_group(judgements)
+        found: list[Judgement] = []
+        for part in self.parts:
+            if self.is_group:
+                context = Context(self.is_recorded(part), any(it.state == "stopped" for it in found))
+            found.append(judge(part.sid, collect(part, self._drivers[part.sid].observe), context))
+        if all(it.state == "stopped" for it in found) and (held := self.observe_declared()):
+            return [judge(part.sid, held) for part in self.parts]
+        return found
 
     def observe_declared(self) -> Observations:
         """Return what is left of the things that the service has declared."""
@@ -142,41 +139,27 @@ class Service:
 
         ``found`` has the verdicts about the parts, which show whether a start is still pending.
         """
-        pending = {part.sid for part in found if PendingStart() in part.observations}
+        appeared: set[str] = set()
         with suppress(ServiceError):
-            appeared = [self.footprints.update(part, is_start_pending=part.sid in pending) for part in self.parts]
-            return tuple(sorted({name for names in appeared for name in names}))
+            for part, seen in zip(self.parts, found, strict=True):
+                appeared.update(self.footprints.update(part, is_start_pending=PendingStart() in seen.observations))
+            return tuple(sorted(appeared))
         return None
 
-    def _observe_parts(self, context: Context) -> list[Judgement]:
-        judgements = []
-        for part in self.parts:
-            judgements.append(self._observe_part(part, context))
-            if judgements[-1].state == "stopped":
-                context = context._replace(lacks_prerequisites=True)
-        return judgements
-
-    def _observe_part(self, part: Part, context: Context) -> Judgement:
+    def adopt(self, part: Part) -> None:
+        """Treat a part that runs already as started, so that errors of its agent count from now on."""
+        driver = self._drivers[part.sid]
         if self.is_group:
-            context = context._replace(was_started=self.host.started.is_part_started(part))
-        return judge(part.sid, collect(part, self._drivers[part.sid].observe), context)
-
-    def adopt(self, running: Sequence[Part]) -> None:
-        """Treat parts that run already as started, so that errors of their agents count from now on."""
-        if self.is_group:
-            for part in running:
-                self.host.started.write_part(part)
-        for driver, part in self.select(Claiming):
-            if part in running:
-                driver.claim(*part, ())
-        for part in running:
-            with suppress(ServiceError):  # at worst, its side effects cause a warning about other services
-                self.footprints.record_adoption(part, self._drivers[part.sid].check_starters(*part).managed)
+            self.host.started.write_part(part)
+        if isinstance(driver, Claiming):
+            driver.claim(*part, ())
+        with suppress(ServiceError):  # at worst, its side effects cause a warning about other services
+            self.footprints.record_adoption(part, driver.check_starters(*part).managed)
 
     # ---------------------------------------------------------------------------------------------------- starting
 
     def start_part(self, part: Part, released_by: Collection[str] = ()) -> None:
-        """Record and start one part. Raises :class:`StartRefusedError` if nothing was started; no record is left then.
+        """Record and start one part. After :class:`StartRefusedError` it has neither started nor a record.
 
         ``released_by`` is that of a :class:`Job`.
         """
@@ -187,11 +170,10 @@ class Service:
             self.host.require_current([part])
             if isinstance(driver, Claiming):
                 driver.claim(*part, released_by)
-            # The record comes first, because a kill may follow.
+            # The records come first, because a kill may follow.
+            started.write(self.sid, split_config(self.config)[0])
             if self.is_group:
                 started.write_part(part)
-            else:
-                started.write(self.sid, split_config(part.config)[0])
             has_begun = True
             self.start_alone(part)
         except ServiceError as problem:
@@ -296,36 +278,39 @@ class Service:
             if self.is_group and not self.is_recorded(part):
                 self.host.started.write_part(part)
         self.stop_alone(part, timeout_s)
-        # An agent may report a stop that it has not done. But a monitor that merely fails or hangs must not keep a
-        # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
-        found = self._observe_part(part, Context())
-        remains = judge(part.sid, [it for it in found.observations if not isinstance(it, Report)])
-        if found.is_present or remains.ended.answer is NO:
-            is_running = found.state == "running"
-            raise ServiceError(f"{part.sid}: it still runs after its stop" if is_running else found.explain())
+        self.require_absence(part)
         if self.is_group:
             self.host.started.remove_part(part)
         self._emit("member_stopped", part)
 
+    def require_absence(self, part: Part) -> None:
+        """Raise :class:`ServiceError` if the monitor finds anything of a part that was stopped."""
+        # An agent may report a stop that it has not done. But a monitor that merely fails or hangs must not keep a
+        # service on its node, so only a sign of the part itself, or the kernel's evidence, outweighs the stop's result.
+        found = judge(part.sid, collect(part, self._drivers[part.sid].observe))
+        if found.state == "running":
+            raise ServiceError(f"{part.sid}: it still runs after its stop")
+        if found.is_present or judge_end([it for it in found.observations if not isinstance(it, Report)]).answer is NO:
+            raise ServiceError(found.explain())
+
     def _list_unstopped(self) -> list[Part]:
         """Return the parts that may run, in stop order."""
         if not self.is_group or all(map(self.is_recorded, self.parts)):
-            return [*reversed(self.parts)]
-        judgements = zip(self.parts, self._observe_parts(Context()), strict=True)
-        return [part for part, found in judgements if found.state != "stopped" or self.is_recorded(part)][::-1]
+            return self.parts[::-1]
+        ended = {found.sid for found in self.observe() if found.state == "stopped"}
+        return [part for part in reversed(self.parts) if part.sid not in ended or self.is_recorded(part)]
 
     def add_running_parts(self, current: Config) -> None:
         """Include the parts that the configuration has gained since the start, and that run all the same."""
         with suppress(ServiceError):  # an invalid change must not prevent a stop
             changed = Service(self.host, self.sid, current)
-            if {*changed.part_ids} <= {*self.part_ids}:
+            if changed._drivers.keys() <= self._drivers.keys():
                 return
-            running = changed.observe(Context()).running
             position = 0
-            for part in changed.parts:
-                if part.sid in self.part_ids:
-                    position = max(position, self.part_ids.index(part.sid) + 1)
-                elif part.sid in running:  # after the parts that precede it now, because it may use them
+            for part, found in zip(changed.parts, changed.observe(), strict=True):
+                if part.sid in self._drivers:
+                    position = max(position, [it.sid for it in self.parts].index(part.sid) + 1)
+                elif found.state == "running":  # after the parts that precede it now, because it may use them
                     self.parts.insert(position, part)
                     self._drivers[part.sid] = changed._drivers[part.sid]
                     position += 1
@@ -385,9 +370,8 @@ def is_upgrading(host: ServiceHost, job: Job) -> bool:
         for config in possible_configs(job.config, host.started.read(job.sid)):
             service = Service(host, job.sid, config)
             for driver, part in service.select(Packaged):
-                was_started = service.is_recorded(part)
                 software = driver.observe_software(*part)
-                if is_being_upgraded(activity, software, host.find_packages, was_started=was_started):
+                if is_being_upgraded(activity, software, host.find_packages, was_started=service.is_recorded(part)):
                     return True
     return False
 

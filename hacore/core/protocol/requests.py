@@ -299,11 +299,7 @@ class Purpose(Enum):
     @classmethod
     def from_request_id(cls, request_id: str) -> Purpose:
         """Return the purpose of the job with this id. An id of the master has no space."""
-        word, space, _ = request_id.partition(" ")
-        return _PURPOSES.get(word, cls.REQUEST) if space else cls.REQUEST
-
-
-_PURPOSES = {purpose.value: purpose for purpose in Purpose}
+        return next((it for it in cls if request_id.startswith(f"{it.value} ")), cls.REQUEST)
 
 
 @dataclass(frozen=True, slots=True)
@@ -356,6 +352,11 @@ class Job:
     @property
     def purpose(self) -> Purpose:
         return Purpose.from_request_id(self.request_id)
+
+    @property
+    def wants_running(self) -> bool:
+        """Whether the job starts its service, or checks that it still runs."""
+        return self.state in {"started", "watch"}
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from typing import Literal
 
 from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Report
 from hacore.core.evidence.side_effects import list_unexplained
-from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import (
     Config,
     Lockable,
@@ -46,7 +46,7 @@ from hacore.core.protocol.requests import (
     Start,
     Stop,
 )
-from hacore.core.supervision.parts import RUNNING_JOBS, Supervision, Supervisor, Waiting, select_settings
+from hacore.core.supervision.parts import Supervision, Supervisor, Waiting, select_settings
 
 _LEAVING_JOBS = frozenset({"request_stop", "relocate"})
 
@@ -59,7 +59,7 @@ class JobOperations:
         self._has_changed = False
         """Whether this worker has started or stopped any part."""
         self.failure: ServiceError | None = None
-        """Why the requested stop or move has failed."""
+        """Why an operation has failed. Later probes find only the consequences."""
 
     # ------------------------------------------------------------------------------------------------------- probe
 
@@ -85,26 +85,18 @@ class JobOperations:
     def finish(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with the states of the parts. The job's other operations must have ended."""
         supervisor = self._supervision.services.get(self._sid)
-        if supervisor is None:
-            return replace(outcome, is_self_reporting=False)
-        if supervisor.has_ended:
+        if supervisor and supervisor.has_ended:
             self._supervision.forget(self._sid)
-        detection_s = find_detection_s(supervisor.list_checks().values())
-        is_self_reporting = supervisor.service.works_while_alive and not supervisor.list_checks()
-        return replace(
-            outcome,
-            health=self._supervision.report(self._sid),
-            detection_s=detection_s,
-            is_self_reporting=is_self_reporting and outcome.is_self_reporting,
-        )
+        detection_s = find_detection_s(supervisor.list_checks().values()) if supervisor else 0.0
+        return replace(outcome, health=self._supervision.report(self._sid), detection_s=detection_s)
 
     def add_holder(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
-        if outcome.code not in {"success", "failed", "down"} or self._host.started.read(self._sid) is not None:
+        if outcome.code not in {"success", "failed", "down"} or self._host.started.has(self._sid):
             return outcome
         holder = next((it.holder for it in self._read_registrations() if it.holder), "")
         # The master assigns the service to its holder, so that is a way off this node, too.
-        return replace(outcome, holder=holder) if holder and self.flush(Flush(self._sid)) else outcome
+        return replace(outcome, holder=holder) if holder and self.flush() else outcome
 
     def _read_registrations(self) -> list[NodeTies]:
         parts = self._open(self._job.config).select(Registered)
@@ -133,51 +125,57 @@ class JobOperations:
         if busy.is_paused:
             return Observation("broken")
         service = self._open(self._job.config)
-        found = service.observe(Context())
-        side_effects = service.update_side_effects(found.parts)
-        if found.state == "running":
-            return Observation("running", side_effects=side_effects)
-        has_ended = found.state == "stopped" and self._read_record() is None
-        return Observation("stopped" if has_ended else "broken", side_effects=side_effects)
+        found = service.observe()
+        state: Literal["running", "stopped", "broken"] = "broken"
+        if all(part.state == "running" for part in found):
+            state = "running"
+        elif all(part.state == "stopped" for part in found) and not self._host.started.has(self._sid):
+            state = "stopped"
+        return Observation(state, side_effects=service.update_side_effects(found))
 
     def _probe_unlocked(self) -> Waiting[Observation]:
         """Observe the service as it was started, and else as it is configured now; record what is found."""
-        job, recorded = self._job, self._read_record()
-        config = with_timeouts_of(job.config, recorded)
+        job = self._job
+        config = with_timeouts_of(job.config, self._read_record())
         with self._explain_outdated(config):
             supervisor = self._supervise(config)
             yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
-            found = self._conclude(supervisor, is_recorded=recorded is not None, is_current=self._is_current(config))
+            found = self._conclude(supervisor)
         if found.state != "stopped":
             self._adopt(supervisor, config)
-        judgements = [part.last_seen for part in supervisor.parts]
-        is_absent = all(judgement.state == "stopped" for judgement in judgements)
-        if is_absent and job.config and not self._is_current(config) and self._find_state(job.config) == "running":
-            self._host.started.write(self._sid, split_config(job.config)[0])  # it was restarted by hand
-            self._supervision.forget(self._sid)
+        if job.config and not self._is_current(config) and self._has_taken_change(supervisor, found):
+            self._host.started.write(self._sid, split_config(job.config)[0])
             return (yield from self._probe_unlocked())
-        return replace(found, side_effects=supervisor.service.update_side_effects(judgements))
+        side_effects = supervisor.service.update_side_effects([part.last_seen for part in supervisor.parts])
+        return replace(found, side_effects=side_effects)
 
-    def _conclude(self, supervisor: Supervisor, *, is_recorded: bool, is_current: bool) -> Observation:
-        """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown.
+    def _has_taken_change(self, supervisor: Supervisor, found: Observation) -> bool:
+        """Whether the changed configuration describes all that runs, so that it can replace the recorded one.
 
-        ``is_current``: whether the service has its current configuration. Otherwise a failure restarts all of it,
-        because a former part may belong to another service.
+        That holds after a restart by hand, and if a start continues with the only members that were changed.
         """
+        present = [select_settings(part.part) for part in supervisor.parts if part.last_seen.state != "stopped"]
+        if not present:
+            return self._find_states(self._job.config) == {"running"}
+        return found.is_repairable and present == self._list_settings()[: len(present)]
+
+    def _conclude(self, supervisor: Supervisor) -> Observation:
+        """Return the state for the worker's table. Raises :class:`ServiceError` if it is unknown."""
         if supervisor.has_ended and (held := supervisor.service.observe_declared()):
             for part in supervisor.parts:
                 part.record_answer(held)
                 part.advance()
         if supervisor.has_ended:
-            return Observation("broken" if is_recorded else "stopped")
+            return Observation("broken" if self._host.started.has(self._sid) else "stopped")
         is_repairable = supervisor.parts[0].is_up
         if failed := supervisor.find_failed():
             member = failed.name if any(part.is_up for part in supervisor.parts) else ""
-            return Observation("broken", member, is_repairable and is_current)
+            # After a change, all of the service restarts, because a former part may belong to another service.
+            return Observation("broken", member, is_repairable and self._is_current(supervisor.service.config))
         if unhealthy := supervisor.explain_unhealthy(WHOLE):
             supervisor.report_problem(unhealthy)
             return Observation("broken")
-        if self._job.state in RUNNING_JOBS and not self._has_changed and supervisor.is_start_due():
+        if self._job.wants_running and not self._has_changed and supervisor.is_start_due():
             return Observation("broken", is_repairable=is_repairable)
         return Observation("broken" if self._needs_stop(supervisor) or supervisor.parts[0].has_ended else "running")
 
@@ -191,7 +189,8 @@ class JobOperations:
             # with a faulty agent does not keep the service down.
             has_agent_answered = any(isinstance(it, Report) for it in part.last_seen.observations)  # or no stop would
             jobs = _LEAVING_JOBS if part.is_recorded else {*_LEAVING_JOBS, "started"}
-            if self._job.state not in jobs or not (part.is_recorded or has_agent_answered):
+            can_stop = part.is_recorded or has_agent_answered or not part.is_answered  # the stop awaits the answer
+            if self._job.state not in jobs or not can_stop:
                 raise ServiceError(part.last_seen.explain())
         return bool(unknown)
 
@@ -201,44 +200,30 @@ class JobOperations:
         is_saved = False
         with suppress(ServiceError):
             is_saved = started.read(self._sid) == settings and started.is_saved(self._sid)
-        found = [part for part in supervisor.parts if part.state in {"running", "starting"} or part.name == WHOLE]
-        if adopted := [part for part in found if not (is_saved and part.is_recorded)]:
-            self._try(lambda: supervisor.service.adopt([part.part for part in adopted]))
+        for part in supervisor.parts:
+            is_found = part.state in {"running", "starting"} or part.name == WHOLE
+            if is_found and not (is_saved and part.is_recorded):
+                self._try(supervisor.service.adopt, part.part)
+                part.is_recorded = True
         if not is_saved:
-            self._try(lambda: started.write(self._sid, settings))
-        for part in adopted:
-            part.is_recorded = True
+            self._try(started.write, self._sid, settings)
 
     # ----------------------------------------------------------------------------------------------------- changes
 
     def start(self, request: Start) -> Waiting[None]:
         """Start the service, or for :class:`RestartMembers` repair it. A failure shows in the next probe."""
         self._has_changed = True
-        is_repair = isinstance(request, RestartMembers)
-        config = with_timeouts_of(request.config, self._read_record() if is_repair else None)
-        try:
-            supervisor = self._supervise(config)
-            if supervisor.service.is_group and not is_repair:
-                self._record_group(config)
-        except ServiceError as problem:
-            self._host.report_problem(self._sid, problem)
-            return
-        ports = self._host.list_server_ports() if is_repair and self._job.shared_storage else None
+        supervisor = self._supervise(with_timeouts_of(request.config, self._read_record()))
+        needs_barrier = isinstance(request, RestartMembers) and self._job.shared_storage
+        ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service
         yield from supervisor.change(stop=service.stop_part, start=partial(self._start_part, service, ports))
-
-    def _record_group(self, config: Config) -> None:
-        try:
-            self._host.started.write(self._sid, split_config(config)[0])
-        except ServiceError:
-            self._host.started.remove(self._sid)
-            raise
 
     def _start_part(self, service: Service, server_ports: Collection[int] | None, part: Part) -> None:
         """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
         try:
             # Its former address or unit may belong to another service.
-            if select_settings(part) not in map(select_settings, self._open(self._job.config).parts):
+            if select_settings(part) not in self._list_settings():
                 raise ServiceError(f"{part.sid}: its change waits for `hacore restart {self._sid}`")
             if server_ports is not None:
                 require_end(part.sid, self._host.observe_storage(self._sid, server_ports, skips_flush=True))
@@ -257,50 +242,46 @@ class JobOperations:
                 service.add_running_parts(request.config)
                 yield from self._supervision.supervise(service, self._job).stop(request.timeout_s)
             # The instance of a changed configuration may have been started by hand.
-            if request.config not in ({}, config) and self._find_state(request.config) in {"running", "broken"}:
+            if request.config not in ({}, config) and self._find_states(request.config) & {"running", "broken"}:
                 yield from self._supervise(request.config).stop(request.timeout_s)
             if request.is_for_restart:
                 pass_restart_barrier(self._host, self._job, config, ports)
             else:
                 pass_full_barrier(self._host, self._job, ports)
         except ServiceError as problem:
-            self._report(problem, is_requested=self._job.state in _LEAVING_JOBS)
+            self._report(problem)
             return False
         self._host.started.remove(self._sid)
         return True
 
-    def flush(self, _: Flush) -> bool:
+    def flush(self, _: Flush | None = None) -> bool:
         """See :class:`Flush`."""
-        is_due = self._host.unflushed.has(self._sid)
-        return not is_due or self._try(lambda: pass_full_barrier(self._host, self._job), is_requested=True)
+        return not self._host.unflushed.has(self._sid) or self._try(pass_full_barrier, self._host, self._job)
 
-    def _find_state(self, config: Config) -> str:
-        """Return the state of the service with a configuration that hacore has not started."""
+    def _find_states(self, config: Config) -> set[str]:
+        """Return the states of the parts of a configuration that hacore has not started; none if it is invalid."""
         with suppress(ServiceError):
-            return self._open(config).observe(Context()).state
-        return "unknown"
+            return {part.state for part in self._open(config).observe()}
+        return set()
 
     def unlock(self, request: AbortOperation | RemoveLock) -> bool:
         """End the operation that has locked the service, or remove its lock. Returns whether that succeeded."""
-
-        def unlock() -> None:
-            for driver, part in self._open(request.config).select(Lockable):
-                driver.unlock(*part, isinstance(request, AbortOperation))
-
-        return self._try(unlock)
+        is_abort = isinstance(request, AbortOperation)
+        parts = self._open(request.config).select(Lockable)
+        return all(self._try(driver.unlock, *part, is_abort) for driver, part in parts)
 
     def migrate(self, request: Migrate) -> bool:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
         config = with_timeouts_of(request.config, self._read_record())
         if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
             return False
-        if not self.flush(Flush(self._sid)):  # an earlier instance may have left writes
+        if not self.flush():  # an earlier instance may have left writes
             return False
         self._supervision.forget(self._sid)  # the answers of its monitor do not outlast a migration
         try:
             has_moved = driver.migrate(self._sid, config, request.target)
         except MoveFailedError as problem:
-            self._report(problem, is_requested=True)
+            self._report(problem)
             return False
         if has_moved:
             self._host.started.remove(self._sid)
@@ -314,8 +295,12 @@ class JobOperations:
     def _supervise(self, config: Config) -> Supervisor:
         return self._supervision.supervise(self._open(config), self._job)
 
+    def _list_settings(self) -> list[tuple[str, Config]]:
+        """Return the settings of each part by the current configuration."""
+        return [*map(select_settings, self._open(self._job.config).parts)]
+
     def _is_current(self, config: Config) -> bool:
-        return config == self._job.config or split_config(config)[0] == split_config(self._job.config)[0]
+        return split_config(config)[0] == split_config(self._job.config)[0]
 
     def _read_record(self) -> Config | None:
         """Return the recorded configuration. An unreadable record counts as a start with the current one."""
@@ -338,16 +323,15 @@ class JobOperations:
                 f"delete {self._host.started.locate(self._sid)}"
             ) from problem
 
-    def _try(self, operation: Callable[[], None], *, is_requested: bool = False) -> bool:
+    def _try(self, operation: Callable[..., None], *arguments: object) -> bool:
         """Run an operation, report its failure, and return whether it succeeded."""
         try:
-            operation()
+            operation(*arguments)
         except ServiceError as problem:
-            self._report(problem, is_requested=is_requested)
+            self._report(problem)
             return False
         return True
 
-    def _report(self, problem: ServiceError, *, is_requested: bool) -> None:
-        if is_requested:
-            self.failure = problem
+    def _report(self, problem: ServiceError) -> None:
+        self.failure = problem
         self._host.report_problem(self._sid, problem)

@@ -26,7 +26,7 @@ from hacore.core.evidence.verdicts import Context, Judgement, judge
 from hacore.core.operations.driver import Config, Part, ServiceError, StartRefusedError, split_config
 from hacore.core.operations.service import Service, require_end
 from hacore.core.protocol.requests import JSON, WHOLE, Health, Job
-from hacore.core.protocol.table import Fact
+from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import part_table as protocol
 
 A = TypeVar("A")
@@ -34,8 +34,6 @@ Waiting: TypeAlias = Generator[float, None, A]
 """An operation that waits for tasks. It yields how long the host may wait for the end of one, in seconds."""
 PartAction: TypeAlias = Callable[[Part], object]
 
-RUNNING_JOBS = frozenset({"started", "watch"})
-"""The states of the jobs that keep their service running."""
 MONITOR_TRIES = 3
 """How many monitors in a row must lack a clear answer until that counts. The error may be transient."""
 RETRY_S = 1.0
@@ -84,14 +82,15 @@ class PartMachine(StateMachine):
         super().__init__(supervisor.supervision.tables)
         self.supervisor: Supervisor = supervisor
         self.part = part
-        self.name = part.sid if supervisor.service.is_group else WHOLE
+        self.name: str = part.sid if supervisor.service.is_group else WHOLE
         """Its key among health checks and reports."""
         self.is_recorded: bool = supervisor.service.is_recorded(part)
         self.task: PartTask | None = None
         self.event: str = ""
         """That of this step: the state that a monitor has found, or the end of an action (done, failed, refused)."""
         self.last_seen = judge(part.sid, ())
-        self.seen_s = self.started_s = -inf
+        self.seen_s = self.acted_s = -inf
+        """When its last monitor has answered, and when its last start or stop has ended."""
         self.unclear: list[Judgement] = []
         """The last answers, up to MONITOR_TRIES, if none of them was clear."""
         self.is_answered = False
@@ -109,10 +108,6 @@ class PartMachine(StateMachine):
         return self.supervisor.parts[: self.supervisor.parts.index(self)]
 
     @property
-    def later(self) -> list[PartMachine]:
-        return self.supervisor.parts[len(self.earlier) + 1 :]
-
-    @property
     def has_ended(self) -> bool:
         return self.state == "stopped"
 
@@ -124,8 +119,11 @@ class PartMachine(StateMachine):
     def _is_monitor_failing(self) -> bool:
         return len(self.unclear) == MONITOR_TRIES
 
-    def _has_check_state(self, state: str) -> bool:
-        return self.supervisor.get_check(self.name).state == state
+    def are_earlier_ready(self) -> bool:
+        return all(it.is_up and self.supervisor.get_check(it.name).state != checks.STARTING for it in self.earlier)
+
+    def have_later_ended(self) -> bool:
+        return all(it.has_ended for it in self.supervisor.parts[len(self.earlier) + 1 :])
 
     def _is_overdue(self) -> bool:
         return self.task is not None and self.supervisor.now_s - self.task.began_s > EXPIRY_S
@@ -137,32 +135,23 @@ class PartMachine(StateMachine):
         protocol.SEEN_BROKEN: lambda part: part.event == "broken",
         protocol.NO_ANSWER: lambda part: part.event == "unknown" or part._is_overdue(),
         protocol.MONITOR_FAILING: _is_monitor_failing,
-        protocol.UNHEALTHY: lambda part: part._has_check_state(checks.UNHEALTHY),
+        protocol.UNHEALTHY: lambda part: part.supervisor.explain_unhealthy(part.name),
         protocol.RECORDED: lambda part: part.is_recorded,
         protocol.ACTION_DONE: lambda part: part.event == "done",
         protocol.ACTION_FAILED: lambda part: part.event == "failed",
         protocol.START_REFUSED: lambda part: part.event == "refused",
         protocol.RUN_REQUESTED: lambda part: "start" in part.supervisor.actions,
         protocol.END_REQUESTED: lambda part: part.supervisor.is_ending,
-        protocol.EARLIER_READY: lambda part: all(
-            it.is_up and not it._has_check_state(checks.STARTING) for it in part.earlier
-        ),
+        protocol.EARLIER_READY: are_earlier_ready,
         protocol.EARLIER_DOWN: lambda part: any(it.state in protocol.DOWN_STATES for it in part.earlier),
-        protocol.LATER_ENDED: lambda part: all(it.has_ended for it in part.later),
+        protocol.LATER_ENDED: have_later_ended,
         protocol.TRIED: lambda part: part.was_tried,
     }
 
-    def holds(self, fact: Fact) -> bool:
-        return bool(self.evaluators[fact](self))
-
-    @performs(protocol.START_PART)
-    def _start(self) -> None:
-        self.started_s = self.supervisor.now_s
-        self._begin("start", self.supervisor.actions["start"])
-
-    @performs(protocol.STOP_PART)
-    def _stop(self) -> None:
-        self._begin("stop", self.supervisor.actions["stop"])
+    @performs(protocol.START_PART, protocol.STOP_PART)
+    def _act(self, action: Action) -> None:
+        kind = "start" if action == protocol.START_PART else "stop"
+        self._begin(kind, self.supervisor.actions[kind])
 
     def _begin(self, kind: Any, work: PartAction, *, is_routine: bool = False) -> None:
         supervisor = self.supervisor
@@ -176,7 +165,8 @@ class PartMachine(StateMachine):
         supervisor = self.supervisor
         if self.event not in {"failed", "refused"}:
             self.problem = supervisor.explain_unhealthy(self.name) or ServiceError(self.last_seen.explain())
-        self.was_tried = self.is_answered = True
+        self.is_answered = True
+        self.was_tried = self.state == "stuck" or not supervisor.is_ending  # a stop includes parts that fail meanwhile
         # A stop of the whole service raises the problem, and the end of a part after an upgrade is none.
         if not supervisor.is_ending and (supervisor.actions or not supervisor.job.follows_upgrade):
             supervisor.report_problem(self.problem)
@@ -194,6 +184,7 @@ class PartMachine(StateMachine):
                 failure = "refused" if isinstance(task.problem, StartRefusedError) else "failed"
                 self.event, self.problem = failure if task.problem else "done", task.problem or self.problem
                 self.unclear, self.seen_s, self.is_answered = [], -inf, task.kind == "stop"
+                self.acted_s = self.supervisor.now_s
         before = self.state
         for _ in self.step():
             pass  # the only request is the notice of the row, which is not traced
@@ -290,6 +281,12 @@ class Supervisor:
     def is_ending(self) -> bool:
         return self.actions.keys() == {"stop"}
 
+    @property
+    def is_self_reporting(self) -> bool:
+        """Whether the service can fail only by the exit of a main process."""
+        has_processes = all(part.last_seen.list_main_pids() for part in self.parts)
+        return has_processes and self.service.works_while_alive and not self.list_checks()
+
     def find_failed(self) -> PartMachine | None:
         """Return the first part that the current job has found to have failed."""
         failed = (it for it in self.parts if it.was_tried or (it.is_answered and it.state in {"failed", "stuck"}))
@@ -317,7 +314,7 @@ class Supervisor:
 
         def is_awaited(part: PartMachine, _: float) -> bool:
             if part.state == "starting":
-                return not self.is_ending and self.now_s - part.started_s < START_WAIT_S
+                return not self.is_ending and self.now_s - part.acted_s < START_WAIT_S
             return part.state in {"launching", "stopping"} or not (part.is_answered or part.is_recorded)
 
         self.actions = actions
@@ -340,13 +337,14 @@ class Supervisor:
         for part in reversed(self.parts):
             if not part.has_ended:
                 raise part.problem or ServiceError(part.last_seen.explain())
+        for later in service.parts[1:]:  # an earlier part, which still ran, may have started it again
+            service.require_absence(later)
         if held := service.await_release(until_s):
             require_end(service.sid, held)
 
     def is_start_due(self) -> bool:
         """Whether a part has ended that waits for no earlier one, or whose later parts run without it."""
-        ended = (part for part in self.parts if part.has_ended)
-        return any(part.holds(protocol.EARLIER_READY) or not part.holds(protocol.LATER_ENDED) for part in ended)
+        return any(it.has_ended and (it.are_earlier_ready() or not it.have_later_ended()) for it in self.parts)
 
     def _drive(self, is_awaited: Callable[[PartMachine, float], bool]) -> Waiting[None]:
         """Step through the table until no row changes a state, and no part is awaited after the time so far."""
@@ -370,7 +368,7 @@ class Supervisor:
             yield min(RETRY_S, START_POLL_S + waited_s / 10) if is_starting else RETRY_S / 2
 
     def _publish(self) -> None:
-        if self.job.state in RUNNING_JOBS and (states := self.report()) != self._published:
+        if self.job.wants_running and (states := self.report()) != self._published:
             self._published = states
             self.supervision.notify(self.job.sid)
 
@@ -383,7 +381,7 @@ class Supervisor:
 
     def get_check(self, name: str) -> Health:
         """Return the result of the check of a part or WHOLE; its state is "" if no check runs."""
-        return self.supervision.health.report(self.job.sid).get(name, _NO_CHECK)
+        return self.supervision.health.report(self.job.sid).get(name, Health(""))
 
     def explain_unhealthy(self, name: str) -> ServiceError | None:
         result, subject = self.get_check(name), name or self.job.sid
@@ -391,28 +389,25 @@ class Supervisor:
         return ServiceError(problem) if result.state == checks.UNHEALTHY else None
 
     def _follow_checks(self) -> None:
-        """Run the checks of the parts that are up. An unhealthy part stays so until it has ended: its stop may fail."""
+        """Run the checks of the parts that are up. What is unhealthy stays so until a stop has succeeded."""
         wanted = {}
         for name, settings in self.list_checks().items():
             parts = [part for part in self.parts if name in {part.name, WHOLE}]
             is_up = all(part.is_up for part in parts) and not self.is_ending
-            is_left = not all(part.has_ended for part in parts)
-            if self.job.state in RUNNING_JOBS and (is_up or (is_left and self.explain_unhealthy(name))):
+            is_left = not any(part.has_ended for part in parts)
+            if self.job.wants_running and (is_up or (is_left and self.explain_unhealthy(name))):
                 wanted[name] = settings
         self.supervision.health.follow(self.job.sid, wanted, self.now_s)
 
     def report(self) -> dict[str, Health]:
         """Return the state of each part, except those that run without a check."""
         states = self.supervision.health.report(self.job.sid)
-        unchecked = Health(checks.UNMONITORED) if WHOLE not in states else None
         for part in self.parts:
-            fallback = states.get(part.name) or (Unmonitored() in part.last_seen.observations and unchecked)
-            if not self.explain_unhealthy(part.name) and (health := part.describe() or fallback):
+            if not self.explain_unhealthy(part.name) and (health := part.describe()):
                 states[part.name] = health
+            elif Unmonitored() in part.last_seen.observations and WHOLE not in states:
+                states.setdefault(part.name, Health(checks.UNMONITORED))
         return states
-
-
-_NO_CHECK = Health("")
 
 
 def select_settings(part: Part) -> tuple[str, Config]:
@@ -451,19 +446,17 @@ class Supervision:
 
     def retain(self, duties: NodeDuties | None, working: Collection[str] = ()) -> None:
         """End the checks that the duties do not call for, and forget the other services, unless they have a worker."""
-        self.health.retain(duties.monitored_services if duties else ())
         for sid in self.services.copy():
-            if not (sid in working or (duties and duties.belongs_here(sid))):
+            if not (duties and (sid in working or duties.belongs_here(sid))):
                 self.forget(sid)
-
-    def list_parts(self, sid: str) -> list[PartMachine]:
-        supervisor = self.services.get(sid)
-        return supervisor.parts if supervisor else []
+            elif sid not in duties.monitored_services:
+                self.health.follow(sid, {}, 0.0)
 
     def record_exit(self, sid: str) -> None:
         """Have the parts that have a main process monitored at once, because one of these may have exited."""
-        for part in self.list_parts(sid):
-            part.may_have_exited = bool(part.last_seen.list_main_pids())
+        if supervisor := self.services.get(sid):
+            for part in supervisor.parts:
+                part.may_have_exited = bool(part.last_seen.list_main_pids())
 
     def report(self, sid: str) -> dict[str, Health]:
         """Return :attr:`Outcome.health`. Any thread may call this."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingStart, Processes, Unknown
-from hacore.core.evidence.reset import find_reset_reasons, list_declarations
+from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
@@ -100,7 +100,7 @@ class ServiceKiller:
         self._workers.cancel()
         storage = self._find_storage()
         survivors = self._find_survivors([job for job in jobs if job.is_safe_to_kill], until_s)
-        return list(find_reset_reasons(list_declarations(jobs), survivors, storage).values())
+        return list(find_reset_reasons(jobs, survivors, storage).values())
 
     def _find_storage(self) -> list[str] | Unknown:
         try:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -40,13 +39,13 @@ from hacore.core.protocol.requests import (
     run_requests,
 )
 from hacore.core.supervision.jobs import JobOperations
-from hacore.core.supervision.parts import RUNNING_JOBS, PartTask, Supervision, Waiting
+from hacore.core.supervision.parts import PartTask, Supervision, Waiting
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import drain
 from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
 from hacore.node.trace.recorder import Trace
-from hacore.services.execution import OperationThread, await_turn, raise_if_cancelled
+from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
 from hacore.services.local_host import LocalHost
 from hacore.services.registry import describe_service, find_driver, list_parts
 
@@ -160,22 +159,24 @@ class Workers(LocalHost):
             search.join()
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
-        operations = JobOperations(self, self.supervision, job)
+        operations, is_cleanup = JobOperations(self, self.supervision, job), False
         try:
             record = self.trace.for_job(job).write_request
             outcome = run_requests(Worker(self.node, job).work(), self._handlers(job, operations), record)
-            if outcome.code == "unknown":  # the table's outcome of a failed cleanup
-                self._problems[job.sid] = replace(self._problems[job.sid], is_cleanup=True)
+            is_cleanup = outcome.code == "unknown"  # the table's outcome of a failed cleanup
+        except CancelledError:
+            self.supervision.forget(job.sid)  # otherwise the next worker may wait for a task that has never begun
+            raise
         except Exception as problem:  # the service's state is unknown, so nothing may be assumed about it
             self.report_problem(job.sid, problem)
             outcome = undetermined_outcome(job)
-        if operations.failure:  # later probes have found only its consequences
-            self._problems[job.sid] = make_problem(operations.failure)
-        if outcome.code in {"success", "unknown"} and job.state in RUNNING_JOBS:
+        if operations.failure:
+            self._problems[job.sid] = replace(make_problem(operations.failure), is_cleanup=is_cleanup)
+        supervisor = self.supervision.services.get(job.sid)
+        if supervisor and outcome.code in {"success", "unknown"} and job.wants_running:
             with suppress(OSError, RuntimeError):  # the regular checks remain
-                pids = [it.last_seen.list_main_pids() for it in self.supervision.list_parts(job.sid)]
-                self._exits.watch(job.sid, [*chain(*pids)])
-                outcome = replace(outcome, is_self_reporting=all(pids))
+                self._exits.watch(job.sid, [pid for it in supervisor.parts for pid in it.last_seen.list_main_pids()])
+                outcome = replace(outcome, is_self_reporting=supervisor.is_self_reporting)
         with suppress(Exception):  # each start checks again
             outcome = operations.add_holder(outcome)
         if not is_check(job):
@@ -237,7 +238,7 @@ class Workers(LocalHost):
             running = {thread: it for thread, it in self._tasks.items() if thread.is_alive()}
             earlier = [thread for thread, it in running.items() if (thread.sid, it.part) == (task.job.sid, task.part)]
             for thread in earlier:
-                if running[thread].kind == "monitor" and task.kind != "monitor":
+                if running[thread].kind == "monitor":  # its answer is no longer awaited
                     thread.cancelled.set()
             thread = OperationThread(self.home, task.job.sid, partial(self._run_task, task, earlier))
             with suppress(RuntimeError):

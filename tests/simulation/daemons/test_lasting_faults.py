@@ -20,6 +20,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
+from hacore.core.protocol.tables.part_table import HAS_FAILED, PART, SEEN_RUNNING
 from hacore.core.protocol.tables.service_table import IN_MAINTENANCE, SERVICE, WANT_STARTED
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, TIMING, FaultRun
 from hacore_lab.sim.faults.operation_checker import OperationChecker
@@ -642,6 +643,12 @@ def test_stop_instead_of_a_drain_violates_calm() -> None:
     cluster.sim.run(2)
     with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on n3, .* without a reason"):
         cluster.give("enable-node-maintenance n3")
+
+
+def test_stop_of_a_member_that_works_violates_calm() -> None:
+    row = PART.copy_row("part.running.failed", guard=HAS_FAILED | SEEN_RUNNING)
+    with pytest.raises(ViolationError, match=r"Calm: n1 has no reason to stop .* of group:shop"):
+        CheckedCluster("group:shop", tables={**TABLES, "part": PART.replace_rows({row.id: row})}).settle()
 
 
 def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -336,7 +336,7 @@ esac"""
 
 
 def test_agent_has_a_minimum_time_to_stop(resource: ServiceCalls, agent: FakeAgent, tmp_path: Path) -> None:
-    agent.write(f"sleep 0.3; echo $OCF_RESKEY_CRM_meta_timeout > {tmp_path}/stopped")
+    agent.write(f"[ $1 = monitor ] && exit 7; sleep 0.3; echo $OCF_RESKEY_CRM_meta_timeout > {tmp_path}/stopped")
     resource.stop(SID, agent.config, 0)
     assert (tmp_path / "stopped").read_text() == "20000\n"
 

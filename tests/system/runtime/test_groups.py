@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.operations.driver import Config, join_config, split_config
+from hacore.core.operations.driver import Config, split_config, with_timeouts_of
 from hacore.core.protocol.requests import CollectOutcomes, FindServices, Health, Job, KillServices, Outcome, Spawn
 from hacore.core.supervision import parts
 from hacore.linux.clock import now_s
@@ -279,7 +279,7 @@ def test_stop_includes_a_running_member_that_was_added_since_the_start(node: Nod
 
 def test_timeouts_of_members_take_effect_at_once() -> None:
     started, current = make_group("db", stop_timeout_s=1), make_group("db", stop_timeout_s=2, check_level=10)
-    assert join_config(split_config(started)[0], split_config(current)[1]) == make_group("db", stop_timeout_s=2)
+    assert with_timeouts_of(current, split_config(started)[0]) == make_group("db", stop_timeout_s=2)
 
 
 def test_validate_all_and_check_level(node: Node) -> None:

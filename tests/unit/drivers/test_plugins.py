@@ -16,7 +16,6 @@ from hacore.admin.api.machine_checks import check_service_types
 from hacore.admin.api.service_configs import validate
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
-from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.driver import DriverUnavailableError, ServiceError
 from hacore.core.operations.service import Service, find_survivor, kill_service
 from hacore.core.protocol.requests import (
@@ -222,7 +221,7 @@ def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Instal
     service = Service(host, "disk:a", config)
     service.start_alone(service.parts[0])
     kill_service(host, "disk:a", config)
-    assert service.observe(Context()).state == "stopped"
+    assert service.observe()[0].state == "stopped"
     assert "cannot kill" in str(find_survivor(host, Job("1", "disk:a", "started", config)))
     with pytest.raises(ServiceError, match="interrupted start"):
         kill_service(host, "disk:a", config, Start("disk:a", config))

@@ -23,7 +23,7 @@ from hacore.core.evidence.observations import (
     Unknown,
     Unmonitored,
 )
-from hacore.core.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end, judge_group
+from hacore.core.evidence.verdicts import YES, Context, find_holder, is_being_upgraded, judge, judge_end
 
 RUNNING, STOPPED, FAILED, ERROR, SILENT, MISSING = REPORTS = (
     *(Report("running"), Report("stopped"), Report("failed")),
@@ -99,13 +99,6 @@ def test_only_the_service_itself_counts_as_a_copy() -> None:
     assert not judge("ocf:a", [RUNNING, NO_ADDRESS]).is_present
 
 
-def test_group_runs_or_is_stopped_only_if_all_its_members_are() -> None:
-    for reports in product((RUNNING, STOPPED, FAILED, ERROR), repeat=3):
-        state = judge_group([judge(f"ocf:{number}", [it]) for number, it in enumerate(reports)]).state
-        assert (state == "running") == ({*reports} == {RUNNING})
-        assert (state == "stopped") == ({*reports} == {STOPPED})
-
-
 @pytest.mark.parametrize("status", [None, "stopped", "running", "unknown"])
 def test_other_node_holds_a_service_unless_hacore_has_ended_it_there(status: str | None) -> None:
     holders = [find_holder("n1", owner, ["n2"], lambda _: status) for owner in ("", "n1", "n2", "n3")]
@@ -122,16 +115,8 @@ def test_explanation_has_the_first_reason_of_each_verdict() -> None:
     assert judge("a", [DEAD, Leftover("x"), CHILD]).explain() == "a: its main process has ended, but x"
 
 
-def test_first_part_that_differs_decides_about_a_group() -> None:
-    parts: dict[str, Observations] = {
-        "a": [PendingStart()],
-        "b": [MainProcess(False, 6), EMPTY],
-        "c": [ALIVE, MainProcess(True, 7)],
-    }
-    group = judge_group([judge(*part) for part in parts.items()])
-    assert (group.state, group.decisive.sid, group.running) == ("broken", "b", ("a", "c"))
-    assert [part.list_main_pids() for part in group.parts] == [[], [], [7]]
-    assert judge_group(group.parts[:1]).state == "running"
+def test_main_processes_are_those_that_live_and_are_known() -> None:
+    assert judge("a", [MainProcess(False, 6), EMPTY, ALIVE, MainProcess(True, 7)]).list_main_pids() == [7]
 
 
 UP = Unit("a.service", "active")

@@ -15,7 +15,7 @@ The events are the answer of a monitor, the end of a start or stop, a deadline, 
 1. Rows start and stop parts only while the service's worker requests that. Between requests they only record events.
 2. The guards state the order. A part starts when the parts before it are ready, and stops when those after it have
    ended. A part also stops when one before it is down, so a restart includes the later parts.
-3. A part that fails during a request is left as it is. The worker's table decides what follows.
+3. A part that fails during a start, or whose stop fails, is left as it is. The worker's table decides what follows.
 4. A monitor that hangs or has no clear answer makes its own part *unknown*, and no other part. Such a part is left
    running, but a stop runs the stop action all the same.
 5. A part has a record on the node's disk from before its start until a stop has succeeded. With that record, a monitor
@@ -49,7 +49,9 @@ EARLIER_READY = Fact(
 )
 EARLIER_DOWN = Fact("EARLIER_DOWN", FactSource.LOCAL, "A part before this one has failed, stops or has ended.")
 LATER_ENDED = Fact("LATER_ENDED", FactSource.LOCAL, "Each part after this one has ended.")
-TRIED = Fact("TRIED", FactSource.LOCAL, "The part, its start or its stop has failed during the current request.")
+TRIED = Fact(
+    "TRIED", FactSource.LOCAL, "It has failed during the current start or repair, or its current stop has failed."
+)
 
 START_PART = Action("START_PART", Scope.SERVICE, "Record the part's start, and start it, in the background.")
 STOP_PART = Action("STOP_PART", Scope.SERVICE, "Stop the part, verify its end, remove its record; in the background.")

@@ -1,0 +1,249 @@
+"""A node with a scripted driver and clock, whose workers run in the test's thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Generator, Iterable
+from functools import partial
+from typing import Any
+
+from hacore.core.daemons.worker import Worker, undetermined_outcome
+from hacore.core.documents.checks import CheckResult
+from hacore.core.evidence.health import HealthTracker, Monitor
+from hacore.core.evidence.observations import Leftover, Observations, PendingWrites, Report, Unknown
+from hacore.core.evidence.side_effects import Footprint
+from hacore.core.operations.driver import Claiming, Config, Lockable, Migratable, Part, ServiceError, Starters
+from hacore.core.protocol import requests
+from hacore.core.protocol.requests import Busy, Job, Outcome
+from hacore.core.supervision.jobs import JobOperations
+from hacore.core.supervision.parts import PartTask, Supervision, Waiting
+
+RUNS, ABSENT, BROKEN = [Report("running")], [Report("stopped")], [Report("failed", "it has failed")]
+ERROR, SILENT = [Report("error", "no idea")], [Report("silent", "timed out")]
+PLAIN, GROUP = "ocf:db", "group:shop"
+CHECK = {"command": "true", "retries": 1, "start_period_s": 0}
+MAX_JOB_S = 300
+
+
+class Records:
+    """Start records in memory."""
+
+    def __init__(self) -> None:
+        self.configs: dict[str, Config] = {}
+        self.parts: set[str] = set()
+        self.read, self.has, self.write = self.configs.get, self.configs.__contains__, self.configs.__setitem__
+        self.remove: Callable[[str], object] = lambda sid: self.configs.pop(sid, None)
+        self.is_saved = lambda _: True
+        self.locate = lambda _: "its record"
+        self.is_part_started = lambda part: part.sid in self.parts
+        self.write_part = lambda part: self.parts.add(part.sid)
+        self.remove_part = lambda part: self.parts.discard(part.sid)
+
+
+class SideEffects:
+    """A machine on which no start has a side effect. ``held`` is what is left of the declared things."""
+
+    def __init__(self) -> None:
+        self.held: dict[str, Leftover | Unknown] = {}
+        self.read = lambda _: Footprint()
+        self.write = lambda *_: None
+        self.find_held = lambda names: {name: self.held[name] for name in names if name in self.held}
+
+
+@Claiming.register
+@Lockable.register
+@Migratable.register
+class ScriptedNode:
+    """The host and the only driver of one service: GROUP with these members, or else PLAIN.
+
+    An instance is named after its part, or after the setting ``name`` of that part.
+    """
+
+    stop_timeout_s, runs_commands, works_while_alive = 10.0, False, True
+
+    def __init__(self, *members: str) -> None:
+        self.sid = GROUP if members else PLAIN
+        self.config: dict[str, Any] = {"members": [*members]} if members else {}
+        self.started, self.unflushed, self.side_effects = Records(), Records(), SideEffects()
+        self.now_s = 0.0
+        self.shown: dict[str, Observations] = {}
+        """By instance: the answer of its monitor."""
+        self.effects: dict[str, Callable[[], object]] = {}
+        """By call, such as ``start db``: what happens in place of its usual effect."""
+        self.durations_s: dict[str, float] = {}
+        """By task, such as ``monitor db``. Its effect and its answer come at its end."""
+        self.lock: Busy | None = None
+        self.pending_writes = ""
+        self.calls: list[str] = []
+        self.stop_timeouts_s: list[float] = []
+        self.tasks: list[PartTask] = []
+        """All that the last job has begun."""
+        self.problems: list[str] = []
+        self.notices: list[dict[str, str]] = []
+        self.failure: ServiceError | None = None
+        self.restart_lrm()
+
+    def restart_lrm(self) -> None:
+        self._due_s: dict[PartTask, float] = {}
+        self.supervision = Supervision(self._begin, HealthTracker(lambda _: None), self._notify)
+
+    # ------------------------------------------------------------------------------------------------ for the tests
+
+    def run(self, state: str, **more: Any) -> Outcome:
+        """Run a job to its end. The logs then have only its entries."""
+        self.calls, self.tasks, self.problems, self.notices = [], [], [], []
+        host: Any = self
+        job = Job("1", self.sid, state, {**self.config}, **more)
+        operations = JobOperations(host, self.supervision, job)
+        handlers: requests.Handlers = {
+            requests.Probe: operations.probe,
+            requests.Start: operations.start,
+            requests.RestartMembers: operations.start,
+            requests.Stop: operations.stop,
+            requests.Flush: operations.flush,
+            requests.Migrate: operations.migrate,
+            **dict.fromkeys((requests.RowFired, requests.EmitEvent, requests.CanMigrate), bool),
+        }
+        answering = {kind: partial(self._answer, handler) for kind, handler in handlers.items()}
+        try:
+            outcome = requests.run_requests(Worker("n1", job).work(), {**answering})
+        except ServiceError as problem:
+            self.report_problem(self.sid, problem)
+            outcome = undetermined_outcome(job)
+        self.failure = operations.failure
+        return operations.finish(outcome)
+
+    def launch(self, **more: Any) -> ScriptedNode:
+        """Start the service, and return this node."""
+        assert self.run("started", **more).code == "success"
+        return self
+
+    def make_fail(self, call: str, kind: type[Exception] = ServiceError) -> None:
+        def fail() -> None:
+            raise kind(f"{call} fails")
+
+        self.effects[call] = fail
+
+    def get_check(self, part: str) -> Monitor | None:
+        return self.supervision.health.monitors.get(self.sid, {}).get(part and f"ocf:{part}")
+
+    def end_check(self, part: str, outcome: Any) -> None:
+        monitor = self.get_check(part)
+        assert monitor
+        monitor.record(CheckResult(outcome, "no page"), self.now_s)
+
+    def list_tasks(self) -> list[str]:
+        return [*map(_name_task, self.tasks)]
+
+    @property
+    def changes(self) -> str:
+        """The starts and stops of the last job."""
+        return ", ".join(call for call in self.calls if call.startswith(("start", "stop")))
+
+    @property
+    def states(self) -> dict[str, str]:
+        """The published states of the parts, by name."""
+        return {part.removeprefix("ocf:"): it.state for part, it in self.supervision.report(self.sid).items()}
+
+    # ----------------------------------------------------------------------------------------------------- the tasks
+
+    def _begin(self, task: PartTask) -> None:
+        for earlier in [it for it in self._due_s if it.part == task.part]:
+            assert earlier.kind == "monitor" != task.kind
+            del self._due_s[earlier]
+        self.tasks.append(task)
+        self._due_s[task] = self.now_s + self.durations_s.get(_name_task(task), 0.01)
+
+    def _answer(self, handler: Callable[[Any], object], request: object) -> object:
+        answer = handler(request)
+        return self.finish(answer) if isinstance(answer, Generator) else answer
+
+    def finish(self, waiting: Waiting[Any]) -> Any:
+        """Return the result of an operation, while the clock advances and the tasks end."""
+        until_s = self.now_s + MAX_JOB_S
+        try:
+            while self.now_s < until_s:
+                duration_s = next(waiting)
+                assert 0.01 < duration_s <= 1
+                self.pause(min([duration_s, *(due_s - self.now_s for due_s in self._due_s.values())]))
+        except StopIteration as end:
+            return end.value
+        raise AssertionError("the worker does not end")
+
+    def _notify(self, _: str) -> None:
+        self.notices.append(self.states)
+
+    # ------------------------------------------------------------------------------------------------------ the host
+
+    def pause(self, duration_s: float) -> None:
+        self.now_s += duration_s + 1e-6
+        for task in [it for it, due_s in self._due_s.items() if due_s <= self.now_s]:
+            del self._due_s[task]
+            task.run()
+
+    def read_clock_s(self) -> float:
+        return self.now_s
+
+    def list_parts(self, sid: str, config: Config) -> list[Part]:
+        return [Part(f"ocf:{name}", config.get(name, {})) for name in config.get("members", ())] or [Part(sid, config)]
+
+    def get_driver(self, _: str) -> ScriptedNode:
+        return self
+
+    def observe_storage(self, _: str, __: Collection[int], *, skips_flush: bool = False) -> Observations:
+        self.calls.append("barrier" if skips_flush else "flush")
+        return [PendingWrites(self.pending_writes)]
+
+    def list_server_ports(self) -> Collection[int]:
+        return ()
+
+    def observe_packages(self, _: str) -> None:
+        return None
+
+    def require_current(self, _: Iterable[Part]) -> None:
+        self.effects.get("require_current", bool)()
+
+    def emit(self, _: object) -> None:
+        """Discard the event."""
+
+    def report_problem(self, _: str, problem: Exception) -> None:
+        self.problems.append(str(problem))
+
+    # ---------------------------------------------------------------------------------------------------- the driver
+
+    def _call(self, verb: str, sid: str, config: Config, shown: Observations | None = None) -> str:
+        """Log a call, let it take effect, and return the name of its instance."""
+        name: str = config.get("name", sid.removeprefix("ocf:"))
+        self.calls.append(f"{verb} {name}")
+        if effect := self.effects.get(self.calls[-1]):
+            effect()
+        elif shown:
+            self.shown[name] = shown
+        return name
+
+    def observe(self, sid: str, config: Config) -> Observations:
+        return self.shown.get(self._call("monitor", sid, config), ABSENT)
+
+    def start(self, sid: str, config: Config) -> None:
+        self._call("start", sid, config, RUNS)
+
+    def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
+        self.stop_timeouts_s.append(timeout_s)
+        self._call("stop", sid, config, ABSENT)
+        return ABSENT
+
+    def migrate(self, sid: str, config: Config, _: str) -> bool:
+        self._call("migrate", sid, config, ABSENT)
+        return "migrate db" not in self.effects
+
+    def claim(self, sid: str, config: Config, _: Collection[str]) -> None:
+        self._call("claim", sid, config)
+
+    def find_lock(self, *_: object) -> Busy | None:
+        return self.lock
+
+    def check_starters(self, *_: object) -> Starters:
+        return Starters(())
+
+
+def _name_task(task: PartTask) -> str:
+    return f"{task.kind} {task.part.removeprefix('ocf:')}"
