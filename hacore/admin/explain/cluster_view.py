@@ -533,7 +533,7 @@ class ClusterView:
         if down := [_describe_part(part, health) for part, health in absent.items() if health.state != UNOBSERVED]:
             return RunEvidence("down", down[0])
         if outdated or absent:
-            return RunEvidence("unknown", outdated or _describe_part(*min(absent.items())))
+            return RunEvidence("unknown", _describe_part(*min(absent.items())) if absent else outdated)
         return RunEvidence("running" if result == "success" else "unknown")
 
     def has_current_report(self, node: str) -> bool:

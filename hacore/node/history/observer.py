@@ -237,6 +237,8 @@ RENEWED_ROWS = frozenset({"lrm.active.guarded", "lrm.maintenance.guarded"})
 """After these rows, the deadline rests on a confirmed lock."""
 TRANSACTION_EVENTS = frozenset({"node_state", "service_state", "master_changed"})
 """These entries are derived from the master's transactions, because its events lack the reasons."""
+REPEAT_AFTER_S = 3600.0
+"""When a failure that recurs unchanged is recorded again. A monitor without a clear answer fails at each check."""
 
 
 class DaemonObserver:
@@ -251,6 +253,8 @@ class DaemonObserver:
         self._documents = DocumentFilter()
         self._fencing_causes: dict[str, str] = {}
         self._renewed_s, self._outage_events = 0.0, set[str]()
+        self._failures: dict[str, Entry] = {}
+        """By service: its last entry, if that is a failed operation."""
 
     def observe(self, request: Request[Any], answer: object, at_s: float) -> Iterable[Entry]:
         """Return the entries for a request; a false value if it has none. ``at_s`` is the time of day.
@@ -299,7 +303,19 @@ class DaemonObserver:
             self._outage_events.add(event)
         services, node = [about.pop("sid")] if "sid" in about else [], about.pop("node", self._node)
         since_s = self._renewed_s if event in OUTAGE_EVENTS else 0.0
-        return [self._make_entry(event, at_s, services=services, node=node, about=about, since_s=since_s)]
+        entry = self._make_entry(event, at_s, services=services, node=node, about=about, since_s=since_s)
+        return self._drop_repetition(entry) if services else [entry]
+
+    def _drop_repetition(self, entry: Entry) -> list[Entry]:
+        (sid,) = entry.services
+        last = self._failures.pop(sid, None)
+        if entry.event != "operation_failed":
+            return [entry]
+        if last and last.about == entry.about and 0 <= entry.at_s - last.at_s < REPEAT_AFTER_S:
+            self._failures[sid] = last
+            return []
+        self._failures[sid] = entry
+        return [entry]
 
     def _observe_decision(self, status: JSON, answer: object, at_s: float) -> Iterable[Entry]:
         decision, self._rows = MasterTransaction(self._snapshot, self._rows, status), ()

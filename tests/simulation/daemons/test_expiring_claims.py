@@ -93,6 +93,15 @@ def test_service_is_shown_as_running_again_without_a_restart(fault: Callable[[Ch
     assert (observe(cluster, APP), cluster.list_warnings(APP), cluster.list_warnings("n1")) == ("running", [], [])
 
 
+def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
+    cluster = CheckedCluster()
+    cluster.sim.run(5)
+    cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.sim.run(TIMING.monitor_s + 35)  # the second of three tries
+    assert_shown_as_unknown(cluster, APP)
+    assert "because it is unobserved: " in explain_waiting(cluster.checker.read_view(), ClusterHistory(), APP).short
+
+
 def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:
     cluster = CheckedCluster()
     cluster.sim.run(5)
