@@ -1,4 +1,4 @@
-"""A file system with one file, ``file``. Each request of the kernel is logged to standard error.
+"""A file system with one ``file``, and a link ``root`` to /. Each request of the kernel is logged to standard error.
 
 python -m tests.support.fuse_file MOUNTPOINT [OPTION=VALUE ...]
 
@@ -27,7 +27,12 @@ class OneFile(mfusepy.Operations):  # type: ignore[misc]
             return {"st_mode": stat.S_IFDIR | 0o755, "st_nlink": 2}
         if path == "/file":
             return {"st_mode": stat.S_IFREG | 0o644, "st_nlink": 1, "st_size": 0}
+        if path == "/root":
+            return {"st_mode": stat.S_IFLNK | 0o777, "st_nlink": 1, "st_size": 1}
         raise mfusepy.FuseOSError(errno.ENOENT)
+
+    def readlink(self, path: str) -> str:
+        return "/"
 
     def statfs(self, path: str) -> dict[str, int]:
         if os.environ.get("STATFS_HANGS"):

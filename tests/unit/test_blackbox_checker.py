@@ -15,6 +15,7 @@ WEB, DB = "proc:web", "proc:db"
 RUNNING, ENDED = Run(WEB, "a"), Run(WEB, "a", is_alive=False)
 HEALTHY = Report("status", {"a": "online", "b": "online"}, {WEB: "a"}, {WEB}, set())
 OFF, DRAINED, FULL = Node({Fault.OFF}), Node(is_in_maintenance=True), Node({Fault.FULL_DISK})
+STALLED = Node({Fault.STALLED_MOUNT})
 
 
 def make_world(a: Node | None = None, b: Node | None = None, node: str = "a", **web: Any) -> World:
@@ -52,6 +53,11 @@ def test_safety_fails_even_if_the_second_copy_has_ended() -> None:
         (make_world(memory_percent=101), ENDED, True),
         (make_world(Node({Fault.FROZEN_DISK})), RUNNING, False),
         (make_world(FULL), RUNNING, True),
+        (make_world(STALLED, STALLED), ENDED, False),
+        (make_world(STALLED, STALLED, uses_file_server=True), ENDED, True),
+        (make_world(STALLED, uses_file_server=True), ENDED, False),
+        (make_world(monitor_fails_on={"a"}), ENDED, False),
+        (make_world(is_crashing=True), ENDED, True),
         (make_world(DRAINED), RUNNING, False),
         (make_world(DRAINED, stop_fails_on={"a"}), RUNNING, True),
         (make_world(DRAINED, stop_fails_on={"a"}), ENDED, False),
@@ -74,6 +80,13 @@ def test_availability(world: World, run: Run, holds: bool) -> None:
         (make_world(OFF), True),
         (make_world(b=OFF), False),
         (make_world(FULL), False),
+        (make_world(STALLED), False),
+        (make_world(STALLED, uses_file_server=True), True),
+        (make_world(is_crashing=True), True),
+        (make_world(monitor_fails_on={"a"}), True),
+        (make_world(monitor_fails_on={"b"}), False),
+        (make_world(after=DB), False),
+        (make_world(after=DB, restarts_with_earlier=True), True),
         (make_world(requested="stopped"), True),
         (make_world(DRAINED), True),
         (make_world(DRAINED, OFF), False),
@@ -87,6 +100,31 @@ def test_availability(world: World, run: Run, holds: bool) -> None:
 )
 def test_calm_after_a_stop(world: World, holds: bool) -> None:
     assert any(checker.check_calm(world, [ENDED], checker.find_allowed_stops(world))) != holds
+
+
+@pytest.mark.parametrize(
+    ("world", "resets", "holds"),
+    [
+        (make_world(), ["a"], False),
+        (make_world(OFF), ["a"], True),
+        (make_world(OFF), ["b"], False),
+        (make_world(STALLED, STALLED), ["a"], False),
+        (make_world(STALLED, STALLED, uses_file_server=True), ["a"], True),
+        (make_world(STALLED, STALLED, uses_file_server=True), ["a", "b"], False),
+        (make_world(STALLED, OFF, uses_file_server=True), ["a"], False),
+    ],
+)
+def test_calm_after_resets(world: World, resets: list[str], holds: bool) -> None:
+    failed = {name for name, node in world.nodes.items() if node.has_failed}
+    assert any(checker.check_resets(resets, checker.find_allowed_resets(world), failed)) != holds
+
+
+def test_one_step_is_no_reason_for_repeated_stops_or_resets() -> None:
+    healthy, sick = map(checker.find_sick_programs, (make_world(DRAINED), make_world(is_crashing=True)))
+    assert not any(checker.check_repetitions([ENDED] * 2, healthy, ["a"], step_count=1))
+    assert any(checker.check_repetitions([ENDED] * 3, healthy, [], step_count=1))
+    assert any(checker.check_repetitions([], healthy, ["a"] * 3, step_count=1))
+    assert not any(checker.check_repetitions([ENDED] * 3, sick, [], step_count=1))
 
 
 @pytest.mark.parametrize(
@@ -122,6 +160,17 @@ def test_truth_about_a_service(run: Run, changes: dict[str, Any], holds: bool) -
     assert any(checker.check_report(make_world(), [run], replace(HEALTHY, **changes))) != holds
 
 
+@pytest.mark.parametrize("world", [make_world(is_crashing=True), make_world(monitor_fails_on={"a"})])
+def test_sick_service_needs_a_warning_even_while_it_runs(world: World) -> None:
+    assert any(checker.check_report(world, [RUNNING], HEALTHY))
+    assert not any(checker.check_report(world, [RUNNING], replace(HEALTHY, warnings={("service_problem", WEB)})))
+
+
+def test_running_expires() -> None:
+    assert any(checker.check_expiry({WEB}, replace(HEALTHY, warnings={("node_hanging", "a")})))
+    assert not any(checker.check_expiry({WEB}, replace(HEALTHY, running=())))
+
+
 @pytest.mark.parametrize(
     ("node", "state", "code", "holds"),
     [
@@ -135,6 +184,9 @@ def test_truth_about_a_service(run: Run, changes: dict[str, Any], holds: bool) -
         (DRAINED, "online", "", False),
         (FULL, "online", "disk_full", True),
         (FULL, "online", "", False),
+        (STALLED, "online", "mount_hanging", True),
+        (STALLED, "online", "", False),
+        (Node(), "online", "mount_hanging", False),
         (Node({Fault.FROZEN_DISK}), "online", "node_defective", True),
         (Node({Fault.FROZEN_DISK}), "online", "", False),
         (Node({Fault.SHUTTING_DOWN}), "online", "node_shutting_down", True),

@@ -8,6 +8,8 @@ is_running() {
     [ -e "/run/$name.pid" ] && read -r pid < "/run/$name.pid" && [ -e "/proc/$pid/fd/9" ]
 }
 
+while [ -e "$LAB/flags/$1-hangs.$name.$node" ]; do sleep 1; done
+
 case $1 in
 meta-data)
     echo '<resource-agent name="agent"><parameters>
@@ -15,6 +17,10 @@ meta-data)
         <parameter name="lab"><content type="string"/></parameter>
     </parameters><actions/></resource-agent>' ;;
 monitor)
+    if [ -e "$LAB/flags/monitor-fails.$name.$node" ]; then
+        echo "ocf-exit-reason:a file is missing" >&2
+        exit 5
+    fi
     is_running || exit 7 ;;
 start)
     is_running && exit 0

@@ -7,12 +7,13 @@ printed. This module imports only the standard library, so that it cannot share 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-NODE_OBSTACLES = {"node_shutting_down", "node_fencing", "node_defective", "node_hanging"}
+NODE_OBSTACLES = {"node_shutting_down", "node_fencing", "node_defective", "node_hanging", "daemon_stalled"}
 CLUSTER_OBSTACLES = {"disarmed", "shut_down"}
 """The warnings that explain a service's state although the service is not their subject."""
 
@@ -26,6 +27,8 @@ class Fault(Enum):
     NO_WATCHDOG = auto()
     FROZEN_DISK = auto()
     FULL_DISK = auto()
+    NO_PROCESSES = auto()
+    STALLED_MOUNT = auto()
 
 
 @dataclass
@@ -39,8 +42,8 @@ class Node:
 
     @property
     def has_failed(self) -> bool:
-        """Whether its services must leave. A full disk is no reason to stop one."""
-        return bool(self.faults - {Fault.FULL_DISK})
+        """Whether its services must leave. A full disk or a stalled file server is no reason to stop one."""
+        return bool(self.faults - {Fault.FULL_DISK, Fault.STALLED_MOUNT})
 
 
 @dataclass
@@ -56,17 +59,38 @@ class Service:
     prefers_node: bool = False
     after: str = ""
     """The service that must run before this one starts."""
+    restarts_with_earlier: bool = False
+    """Whether the rule is `--requires`, so that the service also stops with ``after``."""
+    companion: str = ""
+    """The service with which this one must share a node."""
+    avoids: tuple[str, ...] = ()
+    """The services from which this one is kept apart if possible."""
     memory_percent: int = 0
     """Of a node's memory."""
     has_health_check: bool = False
     """The check writes to the node's state disk."""
+    uses_file_server: bool = False
+    """Whether its program is on the file server, which its health check reads, too."""
+    settings: Mapping[str, Any] = field(default_factory=dict)
+    """Further keys of its entry in the cluster file."""
+    agent_timeout_s: float = 0
+    """For each action of an OCF agent; 0 for the defaults."""
     drained_from: set[str] = field(default_factory=set)
     start_fails_on: set[str] = field(default_factory=set)
     stop_fails_on: set[str] = field(default_factory=set)
+    monitor_fails_on: set[str] = field(default_factory=set)
+    """These three include the nodes on which the action hangs."""
+    is_crashing: bool = False
+    """Whether each run ends by itself soon, on every node."""
 
     @property
     def programs(self) -> tuple[str, ...]:
         return self.members or (self.sid,)
+
+    def is_sick_on(self, name: str, node: Node) -> bool:
+        """Whether a fault of this service keeps it from starting on the node, or from being seen to run there."""
+        is_stalled = self.uses_file_server and Fault.STALLED_MOUNT in node.faults
+        return self.is_crashing or is_stalled or name in self.start_fails_on | self.monitor_fails_on
 
 
 @dataclass
@@ -102,6 +126,8 @@ def find_candidates(world: World, runs: Sequence[Run], service: Service) -> list
     if service.after and not locate(world.services[service.after], runs):
         return []
 
+    shared_node = locate(world.services[service.companion], runs) if service.companion else None
+
     def has_room(name: str) -> bool:
         others = [other for other in world.services.values() if other is not service and locate(other, runs) == name]
         return sum(each.memory_percent for each in (service, *others)) <= 100
@@ -109,9 +135,10 @@ def find_candidates(world: World, runs: Sequence[Run], service: Service) -> list
     return [
         name
         for name, node in world.nodes.items()
-        if not node.faults and not node.is_in_maintenance
+        if node.faults <= {Fault.STALLED_MOUNT} and not node.is_in_maintenance
+        if shared_node in {None, name}
         if name == service.node or not service.is_pinned
-        if name not in service.start_fails_on and has_room(name)
+        if not service.is_sick_on(name, node) and has_room(name)
     ]
 
 
@@ -128,13 +155,15 @@ def check_safety(runs: Sequence[Run]) -> Iterator[str]:
 def check_availability(world: World, runs: Sequence[Run]) -> Iterator[str]:
     """Each service that could run on a working node runs on one, unless the operator has stopped it.
 
-    The exceptions need an operator: a disarmed cluster, and a stop that fails on a node that shuts down.
+    The exceptions need an operator: a disarmed cluster, and a stop that fails on a node that shuts down, or that
+    must precede the service's restart with another one.
     """
     if world.is_disarmed:
         return
     for sid, service in world.services.items():
         place, candidates = locate(service, runs), find_candidates(world, runs, service)
         is_stuck = any(Fault.SHUTTING_DOWN in world.nodes[name].faults for name in service.stop_fails_on)
+        is_stuck |= service.restarts_with_earlier and bool(service.stop_fails_on)
         if service.requested != "started" or world.is_shut_down:
             if any(run.is_alive and run.program in service.programs for run in runs):
                 yield f"Availability: {sid} runs, although it was stopped"
@@ -162,14 +191,55 @@ def find_allowed_stops(world: World) -> set[tuple[str, str]]:
         for name, node in world.nodes.items():
             is_drained = node.is_in_maintenance and bool(open_nodes) and not service.is_pinned
             may_return = can_start and bool(homes & open_nodes - {name})
-            if is_stopped or node.has_failed or is_drained or may_return:
+            is_sick = service.is_sick_on(name, node)
+            if is_stopped or is_drained or may_return or is_sick or _may_be_reset(world, name):
                 allowed.add((sid, name))
     return allowed
+
+
+def _may_be_reset(world: World, name: str) -> bool:
+    """Whether the node has failed, or a start may hang on it while the store can spare it."""
+    node = world.nodes[name]
+    may_hang = Fault.STALLED_MOUNT in node.faults and any(it.uses_file_server for it in world.services.values())
+    return node.has_failed or (may_hang and not any(other.is_lost for other in world.nodes.values()))
+
+
+def find_allowed_resets(world: World) -> set[str]:
+    return {name for name in world.nodes if _may_be_reset(world, name)}
+
+
+def check_resets(resets: Sequence[str], allowed: Collection[str], failed: Collection[str]) -> Iterator[str]:
+    """Each reset had a reason. The nodes that have not ``failed`` share their fault, so they get one reset in all."""
+    for name in resets:
+        if name not in allowed:
+            yield f"Calm: {name} was reset without a reason"
+    shared = [name for name in resets if name not in failed]
+    if len(shared) > 1:
+        yield f"Calm: {shared} were reset for the same hang"
+
+
+def find_sick_programs(world: World) -> set[str]:
+    """Return the programs that a fault of their own service may end any number of times."""
+    nodes = world.nodes.items()
+    sick = [it for it in world.services.values() if any(it.is_sick_on(name, node) for name, node in nodes)]
+    return {program for service in sick for program in service.programs}
+
+
+def check_repetitions(
+    ended: Sequence[Run], sick_programs: Collection[str], resets: Sequence[str], step_count: int
+) -> Iterator[str]:
+    """Each fault or command interrupts a healthy program or a node at most once. An earlier one may add a move."""
+    counts = Counter([*(run.program for run in ended if run.program not in sick_programs), *resets])
+    for subject, count in counts.items():
+        if count > step_count + 1:
+            yield f"Calm: {subject} was interrupted {count} times by {step_count} faults and commands"
 
 
 def check_calm(world: World, ended: Sequence[Run], allowed: Collection[tuple[str, str]]) -> Iterator[str]:
     """Each run that has ended had a reason to."""
     for sid, service in world.services.items():
+        if service.restarts_with_earlier and any(other == service.after for other, _ in allowed):
+            continue
         for run in ended:
             if run.program in service.programs and (sid, run.node) not in allowed:
                 yield f"Calm: {run.program} was stopped on {run.node} without a reason"
@@ -240,10 +310,20 @@ def check_report(world: World, runs: Sequence[Run], report: Report) -> Iterator[
     return (f"Truth of {report.source}: {problem}" for problem in problems if problem)
 
 
+def check_expiry(long_down: Collection[str], report: Report) -> Iterator[str]:
+    """A service that has been down for a few monitor intervals is not shown as running, whatever fault goes on."""
+    for sid in long_down:
+        if sid in report.running:
+            yield f"Truth of {report.source}: {sid} has been down for long, but is still shown as running"
+
+
 def _judge_service(service: Service, place: str | None, report: Report) -> str:
     sid = service.sid
     if sid not in report.assigned:
         return f"{sid} is missing"
+    is_looping = service.is_crashing and service.requested == "started"
+    if is_looping or place in service.monitor_fails_on:  # it may start or end at any moment
+        return "" if report.has_warning_for(sid) else f"{sid} keeps failing, and has no warning"
     if place and place != report.assigned[sid]:
         return f"{sid} runs on {place}, but is shown on {report.assigned[sid]}"
     if sid in report.running:
@@ -265,9 +345,13 @@ def _judge_node(name: str, node: Node, report: Report) -> str:
     elif node.has_failed:  # an idle node does not notice its defect
         is_used = any(report.assigned[sid] == name for sid in report.running)
         is_true = not is_used or bool(codes & {*NODE_OBSTACLES, *absence})
+    elif Fault.STALLED_MOUNT in node.faults:
+        is_true = state == healthy_state and "mount_hanging" in codes
     else:
         expected = {"disk_full"} if Fault.FULL_DISK in node.faults else set()
-        is_true = state == healthy_state and codes & {"disk_full", *absence, *NODE_OBSTACLES} == expected
+        is_true = (
+            state == healthy_state and codes & {"disk_full", "mount_hanging", *absence, *NODE_OBSTACLES} == expected
+        )
     return "" if is_true else f"{name} is shown as {state} with the warnings {sorted(codes)}, but is {node}"
 
 

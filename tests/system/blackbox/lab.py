@@ -28,6 +28,8 @@ from tests.system.blackbox.programs import read_runs
 NODES = ("node1", "node2", "node3")
 LIMIT_S = 120
 """Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
+EXPIRY_S = 30
+"""For how long a service that is down may be shown as running: the 19 s of docs/operating.md, and time to report it."""
 WAIT = f"--wait {LIMIT_S}"
 TIMING = {
     **{"outage_s": 5, "pause_s": 3, "heartbeat_s": 1, "call_timeout_s": 0.3, "offline_s": 5},
@@ -47,24 +49,35 @@ def finish(process: subprocess.Popen[str], code: int | None = 0) -> str:
 class Lab:
     """Nodes in ``path``, which are off until :meth:`start`."""
 
-    def __init__(self, path: Path, node_count: int = len(NODES)) -> None:
+    def __init__(self, path: Path, node_count: int, timing: dict[str, float]) -> None:
         self.path, self.machines = path, LabMachines(path, node_count)
-        self.nodes = self.machines.nodes
+        self.nodes, self._timing = self.machines.nodes, timing
         self.world = World({name: Node() for name in self.nodes}, {})
         self._repairs = {name: ExitStack() for name in self.nodes}
         self._began_s = time.monotonic()
         self._settled_runs: list[Run] = []
-        # These two collect what has happened since the cluster has last settled.
+        self._settled_reset_count = 0
+        self._outages: dict[str, tuple[list[Run], float]] = {}
+        """For each service that is down: its runs, and since when they have been so."""
+        self.past_faults: dict[str, set[Fault]] = {name: set() for name in self.nodes}
+        # These collect what has happened since the cluster has last settled.
         self._allowed_stops: set[tuple[str, str]] = set()
-        self._fault_count = 0
+        self._allowed_resets: set[str] = set()
+        self._failed_nodes: set[str] = set()
+        self._sick_programs: set[str] = set()
+        self._fault_count = self._step_count = 0
+
+    def add_file_server(self) -> None:
+        """Let each node mount a file server, from its first boot."""
+        (self.path / "flags/file-server").touch()
 
     def start(self, *services: Service, **timing: float) -> None:
         """Create a cluster with these services, and wait until `hacore status` shows them as they run."""
-        self.machines.settings = TIMING | timing
+        self.machines.settings = self._timing | timing
         self.machines.create_cluster()
         for node in self.nodes:
             self.machines.wait_for_boot(node)
-        self.wait_until("all nodes are online", lambda: not self._check_status([], self._read_status()))
+        self.wait_until("all nodes are online", lambda: not self._check_status([], self.read_status()))
         self.world.services = {service.sid: service for service in services}
         definitions = {service.sid: self._define(service) for service in services}
         rules = {name: rule for service in services for name, rule in _define_rules(service)}
@@ -75,17 +88,22 @@ class Lab:
     def _define(self, service: Service) -> dict[str, Any]:
         def configure(program: str) -> dict[str, Any]:
             if program.startswith("ocf:"):
-                return {"agent": "lab:agent", "parameters": {"name": program, "lab": str(self.path)}}
+                actions = ("start", "monitor", "stop") if service.agent_timeout_s else ()
+                timeouts = {f"{action}_timeout_s": service.agent_timeout_s for action in actions}
+                return {"agent": "lab:agent", "parameters": {"name": program, "lab": str(self.path)}, **timeouts}
+            if service.uses_file_server:
+                directory = f"/run/nas/root{self.path}"
+                return {"command": f"exec {directory}/service.sh {program}", "directory": directory}
             return {"command": f"exec {self.path}/service.sh {program}"}
 
         parts = {member.partition(":")[2]: configure(member) for member in service.members}
         config = {"members": service.members, **parts} if parts else configure(service.sid)
-        definition = {"node": service.node, "shared_storage": False, "config": config}
+        definition = {"node": service.node, "shared_storage": False, "config": config, **service.settings}
         if service.memory_percent:
             node_mib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2**20
             definition["memory"] = f"{node_mib * service.memory_percent // 100}M"
         if service.has_health_check:
-            command = f"touch {self.path}/state/$(uname -n)"
+            command = "stat /run/nas" if service.uses_file_server else f"touch {self.path}/state/$(uname -n)"
             definition["health"] = {"command": command, "interval_s": 2, "timeout_s": 5, "retries": 2}
         return definition
 
@@ -112,11 +130,12 @@ class Lab:
 
     def request(self, sid: str, state: str) -> None:
         self.world.services[sid].requested = state
-        self._note_reasons()
+        self._note_step()
         self.run({"started": f"start {sid}", "stopped": f"stop {sid}"}.get(state, f"set {sid} --state {state}"))
 
     def relocate(self, sid: str, node: str) -> None:
         self._allowed_stops.add((sid, self.locate(sid)))
+        self._note_step()
         self.run(f"relocate {sid} {node}")
 
     def begin_maintenance(self, node: str) -> None:
@@ -124,12 +143,12 @@ class Lab:
         for sid, service in self.world.services.items():
             if self.locate(sid) == node:
                 service.drained_from.add(node)
-        self._note_reasons()
+        self._note_step()
         self.run(f"node-maintenance enable {node}")
 
     def end_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = False
-        self._note_reasons()
+        self._note_step()
         self.run(f"node-maintenance disable {node}")
 
     def disarm(self) -> None:
@@ -145,8 +164,9 @@ class Lab:
     def _add_fault(self, node: str, fault: Fault) -> None:
         self._log(f"{node}: {fault.name}")
         self.world.nodes[node].faults.add(fault)
+        self.past_faults[node].add(fault)
         self._fault_count += 1
-        self._note_reasons()
+        self._note_step()
 
     def _run_shell(self, node: str, script: str) -> None:
         self._log(f"{node}: {script}")
@@ -159,7 +179,7 @@ class Lab:
     def power_on(self, node: str) -> None:
         self._log(f"{node}: power on")
         self.world.nodes[node].faults -= {Fault.OFF, Fault.SHUTTING_DOWN}
-        self._note_reasons()
+        self._note_step()
         self.machines.set_power(node, "on")
         self.machines.wait_for_boot(node)
 
@@ -206,6 +226,25 @@ class Lab:
         self._add_fault(node, Fault.FULL_DISK)
         self._repairs[node].enter_context(self.machines.fill_disk(node))
 
+    def exhaust_processes(self, node: str) -> None:
+        """Let hacore start neither threads nor processes on the node, until its next boot."""
+        self.run("settings set hang_limit_s=2")
+        self._add_fault(node, Fault.NO_PROCESSES)
+        self._repairs[node].enter_context(self.machines.limit_processes(node))
+
+    def stall_file_server(self, node: str) -> None:
+        """Let each access to the file server hang on the node, also after a reset."""
+        self._add_fault(node, Fault.STALLED_MOUNT)
+        flag = self.path / f"flags/stalls.{node}"
+        flag.touch()
+        self._run_shell(node, "kill -STOP $(cat /run/nas.pid)")
+        self._repairs[node].callback(self._resume_file_server, node, flag)
+
+    def _resume_file_server(self, node: str, flag: Path) -> None:
+        flag.unlink()
+        if self.machines.find_init(node):
+            finish(self.machines.spawn(node, "sh", "-c", "kill -CONT $(cat /run/nas.pid)"), None)
+
     def repair(self, node: str) -> None:
         """End all faults of a node."""
         self._log(f"{node}: repaired")
@@ -223,25 +262,55 @@ class Lab:
         yield
         flag.unlink()
 
+    # ------------------------------------------------------------------------------------------- faults of services
+
     def crash(self, sid: str) -> None:
         """Kill the main process of a service, or of a group's last member, but not its helper process."""
-        node, program, runs = self.locate(sid), self.world.services[sid].programs[-1], self.read_runs()
+        node, program = self.locate(sid), self.world.services[sid].programs[-1]
+        number = max(number for number, run in enumerate(self.read_runs()) if run.program == program)
         self._allowed_stops.add((sid, node))
+        self._note_step()
         self._run_shell(node, f"kill -KILL $(cat /run/{program}.pid)")
-        self.wait_until(f"{program} has ended", lambda: self.read_runs() != runs)
+        self.wait_until(f"{program} has ended", lambda: not self.read_runs()[number].is_alive)
 
-    def fail_starts(self, sid: str, node: str) -> None:
-        """Let the starts of a service, or of a group's first member, fail on a node."""
-        self._log(f"{node}: starts of {sid} fail")
+    def begin_crash_loop(self, sid: str) -> None:
+        """Like :meth:`crash`, and let each later run of that program exit after 2 s, on every node."""
         service = self.world.services[sid]
-        service.start_fails_on.add(node)
-        (self.path / f"flags/start-fails.{service.programs[0]}.{node}").touch()
+        service.is_crashing = True
+        (self.path / f"flags/crashes.{service.programs[-1]}").touch()
+        self.crash(sid)
 
-    def fail_stops(self, sid: str, node: str) -> None:
-        """Let the stop action of an OCF service, or of a group's first member, fail on a node."""
+    # The next three hit a service, or a group's first member. Only the actions of an OCF agent can hang.
+
+    def fail_starts(self, sid: str, node: str, *, hangs: bool = False) -> None:
+        self.world.services[sid].start_fails_on.add(node)
+        self._break_action("start", sid, node, hangs=hangs)
+
+    def fail_stops(self, sid: str, node: str, *, hangs: bool = False) -> None:
+        self.world.services[sid].stop_fails_on.add(node)
+        self._break_action("stop", sid, node, hangs=hangs)
+
+    def fail_monitors(self, sid: str, node: str, *, hangs: bool = False) -> None:
+        """Let the monitor hang, or answer neither that the program runs nor that it does not."""
+        self.world.services[sid].monitor_fails_on.add(node)
+        self._break_action("monitor", sid, node, hangs=hangs)
+
+    def _break_action(self, action: str, sid: str, node: str, *, hangs: bool) -> None:
+        program, effect = self.world.services[sid].programs[0], "hangs" if hangs else "fails"
+        self._log(f"{node}: each {action} of {program} {effect}")
+        self._note_step()
+        (self.path / f"flags/{action}-{effect}.{program}.{node}").touch()
+
+    def repair_service(self, sid: str) -> None:
+        """End all faults of a service."""
+        self._log(f"{sid}: repaired")
         service = self.world.services[sid]
-        service.stop_fails_on.add(node)
-        (self.path / f"flags/stop-fails.{service.programs[0]}.{node}").touch()
+        for flag in (self.path / "flags").iterdir():
+            if set(flag.name.split(".")).intersection(service.programs):
+                flag.unlink()
+        service.start_fails_on, service.stop_fails_on, service.monitor_fails_on = set(), set(), set()
+        service.is_crashing = False
+        self._note_step()
 
     # ------------------------------------------------------------------------------------------------ observations
 
@@ -257,7 +326,7 @@ class Lab:
         """Return the node on which the service really runs; "" if it is down."""
         return checker.locate(self.world.services[sid], self.read_runs()) or ""
 
-    def _read_status(self) -> dict[str, Any]:
+    def read_status(self) -> dict[str, Any]:
         """Return the status; empty if the store does not answer."""
         status: dict[str, Any] = json.loads(finish(self.spawn("status --json"), None) or "{}")
         return status if "services" in status else {}
@@ -266,7 +335,7 @@ class Lab:
         """Wait until `hacore status` shows one of these warnings."""
 
         def is_shown() -> bool:
-            warnings = self._read_status().get("warnings", [])
+            warnings = self.read_status().get("warnings", [])
             return any(warning["subject"] == subject and warning["code"] in codes for warning in warnings)
 
         self.wait_until(f"{subject} has a warning of {codes}", is_shown)
@@ -277,6 +346,11 @@ class Lab:
         self._wait(lambda _: [] if condition() else [f"timed out waiting until {what}"])
         self._log(what)
 
+    def observe(self, duration_s: float) -> None:
+        """Let time pass. Safety, Calm and the expiry of "running" must hold meanwhile."""
+        until_s = time.monotonic() + duration_s
+        self._wait(lambda _: ["the time has not passed"] if time.monotonic() < until_s else [], duration_s + LIMIT_S)
+
     def settle(self, *, is_thorough: bool = True) -> None:
         """Wait until Availability and Truth hold. Unless ``is_thorough``, only `hacore status` is asked.
 
@@ -286,20 +360,29 @@ class Lab:
         def find_violations(runs: list[Run]) -> list[str]:
             if violations := list(checker.check_availability(self.world, runs)):
                 return violations
-            status = self._read_status()
+            status = self.read_status()
             violations = self._check_status(runs, status)
             if is_thorough and not violations:
                 violations = list(self._check_other_answers(runs, checker.parse_status(status)))
-            if self.read_runs() != runs:
+            if self._select_steady(self.read_runs()) != self._select_steady(runs):
                 violations.append("Calm: services keep starting or stopping")
             return violations
 
         self._settled_runs = self._wait(find_violations)
-        self._allowed_stops, self._fault_count = checker.find_allowed_stops(self.world), 0
+        self._settled_reset_count = len(self.machines.list_resets())
+        for reasons in (self._allowed_stops, self._allowed_resets, self._failed_nodes, self._sick_programs):
+            reasons.clear()
+        self._fault_count = self._step_count = 0
+        self._note_reasons()
         self._log(f"settled: { ({sid: self.locate(sid) for sid in self.world.services}) }")
-        for node in self.nodes:
+        for node, faults in self.past_faults.items():
             crash = re.search("Traceback|round_interrupted", log := self.machines.read_log(node))
-            assert not crash, f"a daemon on {node} has crashed: {log[crash.start() :][:3000]}"
+            if crash and Fault.NO_PROCESSES not in faults:
+                pytest.fail(f"a daemon on {node} has crashed: {log[crash.start() :][:3000]}")
+
+    def _select_steady(self, runs: list[Run]) -> list[Run]:
+        crashing = {program for it in self.world.services.values() if it.is_crashing for program in it.programs}
+        return [run for run in runs if run.program not in crashing]
 
     def _check_status(self, runs: list[Run], status: dict[str, Any]) -> list[str]:
         if not status:
@@ -310,9 +393,10 @@ class Lab:
 
     def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
         metrics, moved = self.spawn("metrics"), {}
-        answers = {sid: self.spawn(f"why waiting {sid}") for sid in self.world.services}
+        steady = {sid: service for sid, service in self.world.services.items() if not service.is_crashing}
+        answers = {sid: self.spawn(f"why waiting {sid}") for sid in steady}
         yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))
-        for sid, service in self.world.services.items():
+        for sid, service in steady.items():
             yield from checker.check_why_waiting(service, runs, finish(answers[sid], None), status)
             before, now = checker.locate(service, self._settled_runs), checker.locate(service, runs)
             if before and now and before != now:
@@ -320,18 +404,47 @@ class Lab:
         if moved and self._fault_count <= 1:  # a second fault may end the master before it has recorded a move
             yield from checker.check_history(moved, finish(self.spawn("history --limit 1000"), None))
 
+    def _note_step(self) -> None:
+        """Record that a fault or a command has changed ``world``."""
+        self._step_count += 1
+        self._note_reasons()
+
     def _note_reasons(self) -> None:
         self._allowed_stops |= checker.find_allowed_stops(self.world)
+        self._allowed_resets |= checker.find_allowed_resets(self.world)
+        self._sick_programs |= checker.find_sick_programs(self.world)
+        self._failed_nodes |= {name for name, node in self.world.nodes.items() if node.has_failed}
 
-    def _wait(self, find_violations: Callable[[list[Run]], list[str]]) -> list[Run]:
-        """Return the runs once they have no violations, within LIMIT_S. Safety and Calm must hold meanwhile."""
-        self._note_reasons()
+    def _check_calm(self, runs: list[Run]) -> Iterator[str]:
         judged = {number for number, run in enumerate(self._settled_runs) if not run.is_alive}
-        until_s = time.monotonic() + LIMIT_S
+        ended = [run for number, run in enumerate(runs) if not run.is_alive and number not in judged]
+        resets = self.machines.list_resets()[self._settled_reset_count :]
+        yield from checker.check_calm(self.world, ended, self._allowed_stops)
+        yield from checker.check_resets(resets, self._allowed_resets, self._failed_nodes)
+        yield from checker.check_repetitions(ended, self._sick_programs, resets, self._step_count)
+
+    def _list_long_down(self, runs: list[Run]) -> set[str]:
+        """Return the services that are requested to run, but have been down without a start for EXPIRY_S."""
+        now_s, before, self._outages = time.monotonic(), self._outages, {}
+        for sid, service in self.world.services.items():
+            if service.requested == "started" and not checker.locate(service, runs):
+                own = [run for run in runs if run.program in service.programs]
+                earlier, since_s = before.get(sid, (own, now_s))
+                self._outages[sid] = own, since_s if len(earlier) == len(own) else now_s
+        return {sid for sid, (_, since_s) in self._outages.items() if now_s - since_s > EXPIRY_S}
+
+    def _check_expiry(self, runs: list[Run]) -> Iterator[str]:
+        if (long_down := self._list_long_down(runs)) and (status := self.read_status()):
+            long_down &= self._list_long_down(self.read_runs())  # one may have started during the command
+            yield from checker.check_expiry(long_down, checker.parse_status(status))
+
+    def _wait(self, find_violations: Callable[[list[Run]], list[str]], within_s: float = LIMIT_S) -> list[Run]:
+        """Return the runs once they have no violations. Safety, Calm and the expiry must hold meanwhile."""
+        self._note_reasons()
+        until_s = time.monotonic() + within_s
         while True:
             began_s, runs = time.monotonic(), self.read_runs()
-            ended = [run for number, run in enumerate(runs) if not run.is_alive and number not in judged]
-            if fatal := [*checker.check_safety(runs), *checker.check_calm(self.world, ended, self._allowed_stops)]:
+            if fatal := [*checker.check_safety(runs), *self._check_calm(runs), *self._check_expiry(runs)]:
                 self._fail(fatal)
             if not (violations := find_violations(runs)):
                 return runs
@@ -350,4 +463,11 @@ def _define_rules(service: Service) -> Iterator[tuple[str, dict[str, Any]]]:
     if service.is_pinned or service.prefers_node:
         yield f"{name}-node", {**rule, "type": "node-affinity", "nodes": {service.node: 1}, "strict": service.is_pinned}
     if service.after:
-        yield f"{name}-order", {**rule, "type": "start-order", "after": [service.after], "strict": True}
+        order = {"strict": True, "restart": service.restarts_with_earlier}
+        yield f"{name}-order", {**rule, "type": "start-order", "after": [service.after], **order}
+    affinity = {"type": "resource-affinity"}
+    if service.companion:
+        yield f"{name}-together", {**affinity, "resources": [service.sid, service.companion], "affinity": "positive"}
+    if service.avoids:
+        apart = {"affinity": "negative", "strict": False}
+        yield f"{name}-apart", {**affinity, "resources": [service.sid, *service.avoids], **apart}

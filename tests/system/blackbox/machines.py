@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import shlex
 import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
-from hacore.linux.procfs import read_file
+from hacore.linux.procfs import descendants, read_file, read_process
 from tests.support.clusters.namespace_cluster import NamespaceCluster
 from tests.support.needs import needs
+from tests.support.process_limit import forbid_new_processes
 from tests.system.blackbox.programs import SCRIPTS, install_programs
 
 needs_disks = needs("mkfs.ext4", "fsfreeze", "fallocate", "/dev/loop-control")
@@ -45,7 +47,8 @@ class LabMachines(NamespaceCluster):
 
     def _boot_command(self, node: str) -> list[str]:
         etcd = self._etcd_command(self.nodes.index(node), node) if node in self.members else ["sleep", "infinity"]
-        commands = etcd, self.hacore_command(node, "node")
+        file_server = [sys.executable, "-m", "tests.support.fuse_file"]
+        commands = etcd, self.hacore_command(node, "node"), file_server
         return [*self._environment, str(SCRIPTS / "boot.sh"), *map(shlex.join, commands)]
 
     def wait_for_boot(self, node: str) -> None:
@@ -56,6 +59,16 @@ class LabMachines(NamespaceCluster):
         enter = [*self._environment, *self.enter(node)]
         pipe = subprocess.PIPE
         return subprocess.Popen([*enter, *command], stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True)
+
+    def list_resets(self) -> list[str]:
+        """Return the node of each reset by a watchdog."""
+        return [event["node"] for event in self.hardware_events("watchdog_reset")]
+
+    def limit_processes(self, node: str) -> AbstractContextManager[None]:
+        """Let the node's `hacore node` and its daemons start neither threads nor processes, until the next boot."""
+        lrm = read_process(self.daemon_pid(node, "lrm"))
+        assert lrm
+        return forbid_new_processes([lrm.parent, *descendants(lrm.parent)])
 
     def connect_watchdog(self, node: str) -> None:
         (self.home(node) / "watchdog.sock").symlink_to(super().home(node) / "watchdog.sock")

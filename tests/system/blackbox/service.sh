@@ -17,4 +17,8 @@ sleep infinity 8>&- 9>&- &
 trap 'kill $!; exit 0' TERM
 echo $$ > "/run/$name.pid"
 echo "$run $name $node $copy" >> "$LAB/runs"
+if [ -e "$LAB/flags/crashes.$name" ]; then
+    sleep 2 8>&- 9>&-
+    exit 1
+fi
 wait

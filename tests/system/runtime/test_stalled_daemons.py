@@ -4,7 +4,7 @@ import json
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -12,13 +12,11 @@ import pytest
 
 from hacore.linux.procfs import descendants
 from tests.support.clusters.process_cluster import ProcessCluster
-from tests.support.needs import require
+from tests.support.process_limit import forbid_new_processes, needs_process_limit
 
 pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 TIMING = {"round_s": 0.5, "monitor_s": 2.0, "call_timeout_s": 0.5, "hardware_s": 2.0}
-CGROUPS = Path("/sys/fs/cgroup")
-PIDS_ROOT = CGROUPS / "pids" if (CGROUPS / "pids").exists() else CGROUPS
 
 FAILING_EXIT_WATCHER = """
 import os, sys
@@ -27,31 +25,6 @@ if "lrm" in sys.orig_argv and os.environ.get("HACORE_REQUEST") is not None:
     ExitWatcher._give_notice = lambda *_: 1 / 0
 """
 """A sitecustomize.py with which the thread that waits for exits ends at the first one."""
-
-
-def can_limit_processes() -> bool:
-    with suppress(OSError):
-        has_controller = PIDS_ROOT != CGROUPS or "pids" in (CGROUPS / "cgroup.subtree_control").read_text()
-        return has_controller and os.access(PIDS_ROOT, os.W_OK)
-    return False
-
-
-@contextmanager
-def forbid_new_processes(pids: list[int]) -> Iterator[None]:
-    """Let these processes start neither threads nor other processes, as on a machine that has reached its limit."""
-    group = PIDS_ROOT / f"hacore-test-{os.getpid()}"
-    group.mkdir()
-    try:
-        (group / "pids.max").write_text("0")
-        for pid in pids:
-            with suppress(ProcessLookupError):
-                (group / "cgroup.procs").write_text(str(pid))
-        yield
-    finally:
-        for left in (group / "cgroup.procs").read_text().split():
-            with suppress(ProcessLookupError):
-                (PIDS_ROOT / "cgroup.procs").write_text(left)
-        group.rmdir()
 
 
 class InterruptedCluster(ProcessCluster):
@@ -86,7 +59,7 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
     assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
 
 
-@require("the controller pids of control groups", is_met=can_limit_processes())
+@needs_process_limit
 def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path) -> None:
     with run_cluster(tmp_path, InterruptedCluster) as cluster:
         sid, (node, _) = min(cluster.running_services().items())
