@@ -46,6 +46,11 @@ _END_EVENTS = {
     ("begin", "wrong_node"): "wrong_node",
 }
 """The event that reports the end of a worker, by its last state and its outcome."""
+_UNLOCKS = {
+    protocol.ABORT_OPERATION: (AbortOperation, "operation_aborted"),
+    protocol.REMOVE_LOCK: (RemoveLock, "service_unlocked"),
+}
+"""The request for each way to end a lock, and the event that reports its success."""
 
 
 def undetermined_outcome(job: Job) -> Outcome:
@@ -175,7 +180,7 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        yield from ask(RestartMembers(self.job.sid, self.job.config, self.failed_member))
+        yield from ask(RestartMembers(self.job.sid, self.job.config))
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:
@@ -183,16 +188,10 @@ class Worker(StateMachine):
             if self.started or not self.job.follows_upgrade:
                 yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
 
-    @performs(protocol.ABORT_OPERATION)
-    def _abort_operation(self) -> RequestGenerator[None]:
-        yield from self._unlock(AbortOperation(self.job.sid, self.job.config), "operation_aborted")
-
-    @performs(protocol.REMOVE_LOCK)
-    def _remove_lock(self) -> RequestGenerator[None]:
-        yield from self._unlock(RemoveLock(self.job.sid, self.job.config), "service_unlocked")
-
-    def _unlock(self, request: AbortOperation | RemoveLock, event: str) -> RequestGenerator[None]:
-        self.unlocked = yield from ask(request)
+    @performs(*_UNLOCKS)
+    def _unlock(self, action: Action) -> RequestGenerator[None]:
+        make_request, event = _UNLOCKS[action]
+        self.unlocked = yield from ask(make_request(self.job.sid, self.job.config))
         if self.unlocked and self.observation.busy:
             yield from ask(EmitEvent(event, {"sid": self.job.sid, "lock": self.observation.busy.operation}))
 

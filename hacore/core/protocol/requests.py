@@ -580,12 +580,7 @@ class Start(Request[None]):
 
 @dataclass(frozen=True, slots=True)
 class RestartMembers(Start):
-    """Stop and start the members of a group as the part table has them due, and leave the others alone.
-
-    ``member`` is the one that has failed; "" if a start is continued, as after a health check.
-    """
-
-    member: str
+    """Stop and start the members of a group as the part table has them due, and leave the others alone."""
 
 
 @dataclass(frozen=True, slots=True)

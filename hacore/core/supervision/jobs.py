@@ -65,7 +65,6 @@ class JobOperations:
 
     def probe(self, _: Probe) -> Waiting[Observation]:
         """Return the state of the service on this node. Raises :class:`ServiceError` if it is unknown."""
-        job = self._job
         # An operation may begin or end during the probe, so a lock is searched for before it, and in doubt after.
         if busy := self._find_lock():
             found = self._probe_locked(busy)
@@ -76,11 +75,7 @@ class JobOperations:
             self._supervision.forget(self._sid)  # the operation may stop and start any part
             found = replace(found, busy=replace(busy, is_paused=found.state != "running"))
         found = replace(found, is_unflushed=self._host.unflushed.has(self._sid))
-        if not job.target:
-            return found
-        # The master may have decided the move before the side effect was published.
-        is_pinned = bool(list_unexplained(found.side_effects or (), job.holds, job.unrelated))
-        return self._add_local_data(replace(found, is_pinned=is_pinned))
+        return self._add_ties(found) if self._job.target else found
 
     def finish(self, outcome: Outcome) -> Outcome:
         """Return the worker's outcome with the states of the parts. The job's other operations must have ended."""
@@ -111,14 +106,15 @@ class JobOperations:
                     return busy
         return None
 
-    def _add_local_data(self, found: Observation) -> Observation:
-        for registration in self._read_registrations():
-            if registration.obstacle:
-                self._host.report_problem(self._sid, MoveFailedError(registration.obstacle))
-                return replace(found, has_local_data=True, is_pinned=True)
-            if registration.has_local_data:
-                return replace(found, has_local_data=True)
-        return found
+    def _add_ties(self, found: Observation) -> Observation:
+        """Add what keeps the service or its data on this node."""
+        registrations = self._read_registrations()
+        if obstacle := next((it.obstacle for it in registrations if it.obstacle), ""):
+            self._host.report_problem(self._sid, MoveFailedError(obstacle))
+            return replace(found, has_local_data=True, is_pinned=True)
+        # The master may have decided the move before the side effect was published.
+        is_pinned = bool(list_unexplained(found.side_effects or (), self._job.holds, self._job.unrelated))
+        return replace(found, has_local_data=any(it.has_local_data for it in registrations), is_pinned=is_pinned)
 
     def _probe_locked(self, busy: Busy) -> Observation:
         """Observe a service that is locked outside hacore. Nothing counts as a failure, and nothing is recorded."""

@@ -478,7 +478,7 @@ class OperationChecker:
             self._hung_nodes.add(process.node.name)
         if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
             self._follow_worker(process, request)
-        if type(request) is Start or (type(request) is RestartMembers and request.member):
+        if type(request) is Start or (type(request) is RestartMembers and process.machine.failed_member):
             self._dependencies.record_start(request)
         elif type(request) is RowFired and request.decisions:
             self._rows[process.node] = request.decisions

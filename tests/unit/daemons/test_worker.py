@@ -325,7 +325,7 @@ def test_group_is_repaired_from_its_failed_or_waiting_member(is_waiting: bool) -
     probes = iter([found, Observation("running")])
     worker = Worker("n1", Job("7", "proc:web", "watch", CONFIG, crash_looping=is_waiting))
     _, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
-    assert RestartMembers("proc:web", CONFIG, found.failed_member) in asked
+    assert RestartMembers("proc:web", CONFIG) in asked
 
 
 MOVE = {"target": "n2", "how": "migrate"}
@@ -387,3 +387,12 @@ def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> Non
     outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
     assert (outcome.code, outcome.failed_member) == ("success", "")
     assert any(isinstance(it, RestartMembers) for it in asked) == (not failed_member)
+
+
+@pytest.mark.parametrize("is_repair_tried", [False, True])
+def test_pause_hides_no_failure_that_a_repair_cannot_end(is_repair_tried: bool) -> None:
+    waiting = [Observation("broken", is_repairable=True)] if is_repair_tried else []
+    probes = iter([*waiting, Observation("broken", "proc:db", is_repairable=is_repair_tried)])
+    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, is_repair_paused=True))
+    outcome, _ = drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else True)
+    assert outcome.code == "down"
