@@ -11,6 +11,7 @@ import pytest
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search
 from hacore.services import proc
+from hacore.services.proc import ProcessDriver
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
@@ -40,7 +41,8 @@ def test_service_survives_its_starter_and_is_stopped_by_another(resource: Servic
 
 def test_only_one_of_many_starters_starts_the_service(resource: ServiceCalls) -> None:
     config = {"command": "echo up; sleep 300"}
-    starters = [run_in_child(lambda: resource.start(SID, config)) for _ in range(6)]
+    driver = ProcessDriver(resource.home, resource.node)  # only one worker at a time writes the service's footprint
+    starters = [run_in_child(lambda: driver.start(SID, config)) for _ in range(6)]
     assert [wait_for_exit(starter) for starter in starters] == [0] * 6
     wait_until(lambda: read_log(resource))
     time.sleep(0.1)
