@@ -131,6 +131,11 @@ class BackgroundTask:
                 if self._task.has_started:
                     self._started_s = now_s()
 
+    @property
+    def has_started(self) -> bool:
+        """Whether the last start has got a thread."""
+        return self._task.has_started
+
     def start_if_due(self, interval_s: float) -> None:
         """Call :meth:`start` if the last run began at least ``interval_s`` ago. A failed start is no run."""
         if now_s() - self._started_s >= interval_s:

@@ -23,8 +23,11 @@ class VoteCounter:
         self._task = BackgroundTask(self._update, "votes")
 
     def get_recent(self) -> Votes | None:
-        """See :class:`CountVotes`."""
+        """See :class:`CountVotes`. Raises RuntimeError without a thread, which ends the CRM."""
         self._task.start_if_due(COUNT_INTERVAL_S)
+        # A master whose machine was out of processes spared its own node for ever. The next master can count.
+        if not self._task.has_started:
+            raise RuntimeError("no thread can be started to count the votes")
         began_s, votes = self._last
         return votes if now_s() - began_s < MAX_COUNT_AGE_S else None
 

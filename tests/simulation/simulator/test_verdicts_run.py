@@ -18,7 +18,6 @@ from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
 
 NOT_CALLED = {
-    "verdicts.judge_end": "it is a driver's shorthand for judge, which is called",
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
     "units.is_abandoned": "the same",
     "units.list_unbound": "the same: it lists the units that need a stop request of their own",

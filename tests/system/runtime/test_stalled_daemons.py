@@ -60,9 +60,11 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
 
 
 @needs_process_limit
-def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_master", [True, False])
+def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_master: bool) -> None:
     with run_cluster(tmp_path, InterruptedCluster) as cluster:
-        sid, (node, _) = min(cluster.running_services().items())
+        master = json.loads(cluster.run_hacore("status", "--json").stdout)["master"]["node"]
+        sid, (node, _) = min(it for it in cluster.running_services().items() if (it[1][0] == master) == is_master)
         main = cluster.host_status()[node]["pid"]
         with forbid_new_processes([main, *descendants(main)]):
             check_failover_of_killed_service(cluster, sid, "daemon_stalled")

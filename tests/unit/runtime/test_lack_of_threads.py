@@ -19,10 +19,12 @@ from hacore.core.protocol.requests import (
     RunCheck,
     Spawn,
     StopCopy,
+    Votes,
 )
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.node.reports.monitoring import CheckRunner
+from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.crm_host import FencingWorkers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
@@ -113,3 +115,8 @@ def test_task_is_pending_until_its_result_is_collected() -> None:
     assert runner.collect() == ("failed",)
     assert not runner.is_pending("task")
     assert runner.collect() == ()
+
+
+def test_master_that_cannot_count_the_votes_makes_way_for_another() -> None:
+    with no_threads(), pytest.raises(RuntimeError, match="count the votes"):
+        VoteCounter(Votes).get_recent()
