@@ -114,8 +114,8 @@ def _remove_etcd_member(directory: Path, name: str) -> bool:
     if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
         return False
     from hacore.admin.machine.credentials import is_authority_shared
-    from hacore.admin.machine.etcd_setup import is_listening
-    from hacore.node.runtime.etcd_member import find_host, load_backend, open_admin
+    from hacore.core.membership.etcd_member import find_host
+    from hacore.node.runtime.member_host import is_listening, load_backend, open_admin
 
     if not is_authority_shared(directory):
         return False

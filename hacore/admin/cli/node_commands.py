@@ -53,9 +53,10 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
         if name not in members:
             raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
         if config.is_pair:
-            from hacore.node.runtime.takeover_host import refuse_second_store
+            from hacore.core.membership.takeover_steps import refuse_second_store
+            from hacore.node.runtime.member_host import run_steps
 
-            refuse_second_store(directory)
+            run_steps(directory, refuse_second_store())
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
     JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)

@@ -33,9 +33,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.core.membership.etcd_member import ETCD_DIRECTORY, ETCD_MEMBER_NAME
 from hacore.linux.file_access import make_private_directory, open_lock_file, replace_file, replace_private
 from hacore.node.config.machine import has_authority
-from hacore.node.runtime.etcd_member import ETCD_DIRECTORY, ETCD_MEMBER_NAME
 
 AUTHORITY_LIFETIME = timedelta(days=3650)
 LIFETIME = timedelta(days=730)
@@ -254,7 +254,7 @@ def install_archive(directory: Path, archive: bytes, *, with_etcd: bool) -> None
     for entry, content in _unpack(archive):
         is_for_etcd = entry.uname == "etcd"
         if Path(entry.name).name not in AUTHORITY_FILES and (with_etcd or not is_for_etcd):
-            place, user = ETCD_DIRECTORY if is_for_etcd else directory, pwd.getpwnam(entry.uname)
+            place, user = Path(ETCD_DIRECTORY) if is_for_etcd else directory, pwd.getpwnam(entry.uname)
             if not place.exists():
                 place.mkdir()
                 place.chmod(0o755)  # whatever the umask is
@@ -275,7 +275,7 @@ def pack_installed(directory: Path) -> bytes:
     """Return an archive of the files that this machine and its etcd member use. Raises OSError."""
     own = (*PASSWORDS, "ca.pem", "client.pem", "client.key", *(f"authority/{name}" for name in AUTHORITY_FILES))
     owners = {directory.absolute() / name: "root" for name in own}
-    owners |= {ETCD_DIRECTORY / name: "etcd" for name in ("ca.pem", "member.pem", "member.key")}
+    owners |= {Path(ETCD_DIRECTORY, name): "etcd" for name in ("ca.pem", "member.pem", "member.key")}
     return _pack([ArchivedFile(path, path.read_bytes(), owner) for path, owner in owners.items()], datetime.now(UTC))
 
 
@@ -340,7 +340,7 @@ def _certificate_files(
 ) -> Iterator[ArchivedFile]:
     """Yield a node's certificates: that of its etcd member, and that of hacore there."""
     for place, name, pair, owner in (
-        (ETCD_DIRECTORY, "member", authority.issue([*names, ETCD_MEMBER_NAME], now), "etcd"),
+        (Path(ETCD_DIRECTORY), "member", authority.issue([*names, ETCD_MEMBER_NAME], now), "etcd"),
         (directory, "client", authority.issue([], now), "root"),
     ):
         yield ArchivedFile(place / "ca.pem", authority.trusted(), owner)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -12,19 +11,13 @@ from typing import Literal, NamedTuple
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import RefusedError, StoreError
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, HEADING, SETTINGS_FILE
+from hacore.core.membership.machine_requests import CLIENT_PORT, ReadFile
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend, read_password
-from hacore.node.runtime.etcd_member import (
-    CLIENT_PORT,
-    DATA_DIRECTORY,
-    ETCD_DIRECTORY,
-    PEER_PORT,
-    SETTINGS_FILE,
-    is_etcd_configured,
-    read_settings_file,
-)
+from hacore.node.runtime.member_host import run_steps
 from hacore.node.stores.encoding import leave_out_key, prefix_range
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import Call, EtcdAdmin
@@ -38,22 +31,23 @@ USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/d
 
 def has_etcd_authority_of(directory: Path) -> bool:
     """Whether the etcd member trusts the same authorities as the client in ``directory``."""
-    path = ETCD_DIRECTORY / "ca.pem"
+    path = Path(ETCD_DIRECTORY, "ca.pem")
     return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
 
 
-def check_etcd_unused() -> None:
+def check_etcd_unused(directory: Path) -> None:
     """Raise RefusedError unless etcd is installed, and has neither settings nor keys."""
     if not has_unit("etcd"):
         raise RefusedError("etcd is not installed; run `apt-get install etcd-server etcd-client`")
-    if is_etcd_configured():
+    settings = run_steps(directory, iter(ReadFile(SETTINGS_FILE)))
+    if settings.startswith(HEADING):
         raise RefusedError(
             f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
             "run `apt-get purge etcd-server`, and install that package again"
         )
-    if any(line.strip() and not line.lstrip().startswith("#") for line in read_settings_file().splitlines()):
+    if any(line.strip() and not line.lstrip().startswith("#") for line in settings.splitlines()):
         raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")
-    if DATA_DIRECTORY.exists():
+    if Path(DATA_DIRECTORY).exists():
         raise RefusedError(f"{DATA_DIRECTORY} has the data of an earlier cluster; move it away if you do not need it")
     if (is_active("etcd") or PACKAGE_DATA_DIRECTORY.exists()) and not _has_never_written():
         raise RefusedError(f"the etcd on this machine is in use, and was not changed; {USE_EXISTING_ADVICE}")
@@ -68,13 +62,6 @@ def _has_never_written() -> bool:
         store = stack.enter_context(closing(EtcdStore((f"http://127.0.0.1:{CLIENT_PORT}",), OPERATOR_TIMEOUT_S)))
         answer = store.read(("",))
         return isinstance(answer, Snapshot) and answer.revision == 1
-    return False
-
-
-def is_listening(address: str) -> bool:
-    """Whether a member of any cluster accepts connections at this address."""
-    with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
-        return True
     return False
 
 

@@ -235,6 +235,16 @@ class EtcdContact(StrEnum):
     OTHER_ERROR = auto()
 
 
+class EtcdMember(NamedTuple):
+    """An etcd member. Until its first start, it has neither a name nor a client URL."""
+
+    id: str
+    name: str
+    peer_url: str
+    client_url: str
+    is_learner: bool
+
+
 @dataclass(frozen=True, slots=True)
 class EtcdMemberHealth:
     """An etcd member with a vote."""

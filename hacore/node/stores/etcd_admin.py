@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import cycle
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
-from hacore.core.evidence.observations import EtcdMemberHealth
+from hacore.core.evidence.observations import EtcdMember, EtcdMemberHealth
 from hacore.core.protocol.requests import Votes
 from hacore.linux.clock import now_s
 from hacore.node.stores import StoreError
@@ -35,16 +35,6 @@ ABANDONED_S = 30.0
 
 Call: TypeAlias = Callable[[str, Message], dict[str, Any]]
 A = TypeVar("A")
-
-
-class EtcdMember(NamedTuple):
-    """An etcd member. Until its first start, it has neither a name nor a client URL."""
-
-    id: str
-    name: str
-    peer_url: str
-    client_url: str
-    is_learner: bool
 
 
 class EtcdAdmin:

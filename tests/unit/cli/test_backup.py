@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.setup import CommonSettings
-from hacore.admin.api.setup.backup import read_backup, write_documents
+from hacore.admin.api.setup.backup import read_backup
 from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.core.documents.node_reports import read_current, record_key
+from hacore.core.membership.recovery import write_documents
 from hacore.node.config.machine import load_config
+from hacore.node.runtime.member_host import run_steps
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.test_create import run_hacore
 
@@ -37,13 +39,14 @@ def test_restored_store_has_the_configuration_but_no_old_state(old: Path, tmp_pa
     assert (tmp_path / "saved").stat().st_mode & 0o777 == 0o600
     assert backup.common.secrets == {"token": b"secret\n"}
     SqliteBackend().make(new)
-    write_documents(new, backup)
+    documents = {"members": backup.nodes, **backup.documents}
+    run_steps(new, write_documents(documents, "restore"))
     assert run_hacore(new, "export").stdout == run_hacore(old, "export").stdout != ""
     with connect_store(new) as store:
         snapshot = read_unchecked(store)
         assert (read_current(snapshot, "drbd:r0"), snapshot["lock/agent/b"].revision) == ([], 0)
         store.transact({}, {"resources": {}})
-        write_documents(new, backup)
+        run_steps(new, write_documents(documents, "restore"))
         assert read_unchecked(store)["resources"].value == {}, "a repetition takes back no later change"
 
 

@@ -9,7 +9,7 @@ from hacore.admin.cli import main
 from hacore.admin.machine.credentials import create_credentials, extract_root_password
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.runtime.etcd_member import read_root_password
+from hacore.node.runtime.member_host import read_root_password
 from hacore.proxmox.backend import PmxcfsBackend
 from hacore_lab.local.sqlite import SqliteBackend
 

@@ -25,13 +25,15 @@ from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.watchdog_tools import driver_modules
 from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
+from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
-from hacore.linux.systemd_units import run_program, start_unit
+from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.lease_messages import listener_key
+from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
 from hacore.services.execution import wait_until
@@ -166,7 +168,7 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
     if config.watchdog.device == "auto" and not is_active("hacore") and (module := load_watchdog_module()):
         report(f"loaded the watchdog's kernel module {module}")
     if config.is_pair:
-        start_unit("hacore-takeover")
+        run_steps(directory, start_unit("hacore-takeover"))
     report("running the doctor")
     try:
         refuse_failures(run_checks(directory))
@@ -180,7 +182,7 @@ def start_daemons(directory: Path, report: Report) -> None:
     """Start this machine's node without any checks, and wait until it is online. Raises OperationFailedError."""
     config = load_config(directory)
     report("starting hacore")
-    start_unit("hacore")
+    run_steps(directory, start_unit("hacore"))
     if not wait_until(lambda: has_joined(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
 

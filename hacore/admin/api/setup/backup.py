@@ -18,7 +18,6 @@ import msgspec
 
 from hacore.admin.api.setup import CommonSettings, Report, Setup, list_secret_files, read_origin, start_node
 from hacore.admin.api.setup.create import start_first_member
-from hacore.admin.api.setup.recover import refuse_answers
 from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.core.daemons.takeover import distrust_replicas
@@ -33,16 +32,18 @@ from hacore.core.documents.schema import (
     resources_of,
 )
 from hacore.core.documents.validation import DocumentFilter
-from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
-from hacore.core.protocol.requests import Committed, Snapshot
+from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.core.membership.etcd_member import find_host
+from hacore.core.membership.machine_requests import PingNodes
+from hacore.core.membership.recovery import CreateStore, restore_store
+from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_settings
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.history.history_store import record_command
-from hacore.node.runtime.etcd_member import ask_for_members, find_host, has_etcd_data, read_own_address
 from hacore.node.runtime.lease_messages import PeerDirectory
+from hacore.node.runtime.member_host import find_answering, run_steps
 
 MAGIC, FORMAT = b"hacore-backup", b"1"
 SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, PAIR_KEY)
@@ -153,23 +154,15 @@ def restore_backup(
     is_repeated = read_origin(directory) == origin
     if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
         raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
-    joined = ask_for_members(read_own_address()) if is_repeated and has_etcd_data() else []
-    refuse_answers({*backup.addresses.values()} - {find_host(member.peer_url) for member in joined}, backup.peers)
     planned = {name: address for name, address in {**backup.addresses, **addresses}.items() if name in backup.nodes}
-    voters = start_first_member(directory, planned, backup.common, origin, report)
-    write_documents(directory, backup)
+    handlers: Handlers = {
+        PingNodes: lambda _: find_answering(backup.peers),
+        CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
+    }
+    documents = {**backup.documents, MEMBERS: backup.nodes}
+    command = f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
+    steps = restore_store(backup.addresses.values(), documents, command, is_repeated=is_repeated)
+    voters = run_steps(directory, steps, report, handlers)
     if read_settings(directory).fencing:
         report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
     return start_node(directory, voters, report)
-
-
-def write_documents(directory: Path, backup: Backup) -> None:
-    """Write the documents of the backup, unless the store has a cluster. Raises StoreError."""
-    with connect_store(directory) as store:
-        if read_unchecked(store)[MEMBERS].revision:
-            return
-        # The members come last, because no node starts without them. One transaction might be too large for etcd.
-        for key, value in {**backup.documents, MEMBERS: backup.nodes}.items():
-            if not isinstance(store.transact({MEMBERS: 0}, {key: value}), Committed):
-                raise StoreUnavailableError(f"the store has not confirmed the write of {key}; try again")
-        record_command(store, f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC", "")

@@ -31,30 +31,27 @@ from hacore.admin.machine.credentials import (
 from hacore.admin.machine.etcd_setup import (
     USE_EXISTING_ADVICE,
     check_etcd_unused,
-    is_listening,
     list_users,
     set_up_users,
 )
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
 from hacore.core.errors import InvalidInputError, RefusedError
+from hacore.core.membership.etcd_member import (
+    format_url,
+    has_etcd_data,
+    has_etcd_joined,
+    is_etcd_configured,
+    start_etcd_member,
+)
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_members, timing_of
 from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.fence_agents import PowerError, query_status
-from hacore.node.runtime.etcd_member import (
-    CLIENT_PORT,
-    PEER_PORT,
-    format_url,
-    has_etcd_data,
-    has_etcd_joined,
-    is_etcd_configured,
-    load_backend,
-    open_admin,
-    start_etcd_member,
-)
+from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
 
 DEVICE_TIMEOUT_S = 20.0
 WITNESS_ADVICE = "or use --witness, and join a third machine as a witness"
@@ -130,7 +127,7 @@ def start_first_member(
     common.install(directory, node, endpoints)
 
     report("starting etcd, and creating its users")
-    start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)})
+    run_steps(directory, start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)}))
     admin = open_admin(directory, [format_url(addresses[node], CLIENT_PORT)])
     set_up_users(admin, list_users(load_backend(directory), directory))
     return [member.name for member in admin.list_members() if not member.is_learner]
@@ -164,11 +161,11 @@ def _check_config(directory: Path, node: str, endpoints: list[str], common: Comm
 
 def _check_etcd(directory: Path, etcd_addresses: Mapping[str, str]) -> None:
     """Raise RefusedError if a new etcd would take the place of another one, here or on the other machines."""
-    if not ((directory / CONFIG_NAME).exists() and is_etcd_configured()):
-        check_etcd_unused()
-    if has_etcd_data():
+    if not ((directory / CONFIG_NAME).exists() and run_steps(directory, is_etcd_configured())):
+        check_etcd_unused(directory)
+    if run_steps(directory, has_etcd_data()):
         return
-    if has_etcd_joined():
+    if run_steps(directory, has_etcd_joined()):
         raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
     for other, address in etcd_addresses.items():
         if is_listening(address):

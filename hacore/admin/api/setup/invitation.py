@@ -19,11 +19,12 @@ from hacore.admin.machine.credentials import (
 from hacore.core.documents.schema import check_node, members_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError
+from hacore.core.membership.etcd_member import find_host, read_setting
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.runtime.etcd_member import find_host, load_backend, open_admin, read_setting
+from hacore.node.runtime.member_host import load_backend, open_admin, run_steps
 
 
 class Invitation(msgspec.Struct, frozen=True):
@@ -67,7 +68,7 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
 
 def invite_itself(directory: Path) -> Invitation | None:
     """Return an invitation for this machine; None unless it has an etcd member, and the authority."""
-    name = read_setting("ETCD_NAME")
+    name = run_steps(directory, read_setting("ETCD_NAME"))
     if not (name and has_authority(directory)):
         return None
     # After an interruption between a new certificate and its key, the machine could not invite itself again.

@@ -31,25 +31,20 @@ from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_witness_config, write_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
-from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.machine import CONFIG_NAME, load_config
-from hacore.node.runtime.etcd_member import (
-    CLIENT_PORT,
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
-    PEER_PORT,
-    add_member,
-    ask_for_members,
     find_host,
     find_member,
     format_url,
     has_etcd_data,
-    has_quorum,
     is_etcd_configured,
-    lock_member,
-    open_admin,
-    put_data_aside,
+    join_member,
 )
-from hacore.node.stores.etcd_admin import EtcdAdmin, EtcdMember
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from hacore.linux.peer_socket import find_addresses
+from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.runtime.member_host import lock_member, open_admin, run_steps
 from hacore.services.execution import wait_until
 
 REPORT_TIMEOUT_S = 25.0
@@ -103,9 +98,7 @@ def join_cluster(
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
         with lock_member():
-            if replaces and DATA_DIRECTORY.exists() and not _is_working(directory, address):
-                _discard_member(admin, address, report)
-            add_member(admin, invitation.name, address)
+            run_steps(directory, join_member(invitation.endpoints, invitation.name, address, replaces=replaces), report)
     names = [
         etcd_member.name
         for etcd_member in admin.list_members()
@@ -160,12 +153,12 @@ def _choose_address(invitation: Invitation, etcd_members: list[EtcdMember], is_w
 def _check_etcd_member(directory: Path, address: str, etcd_members: list[EtcdMember], replaces: bool) -> None:
     """Raise RefusedError if the etcd member would take the place of another etcd, or of other data."""
     is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
-    if not (is_same_cluster and is_etcd_configured()):
-        check_etcd_unused()
-    listed = find_member(etcd_members, address)
-    if has_etcd_data() and not listed and not replaces:
+    if not (is_same_cluster and run_steps(directory, is_etcd_configured())):
+        check_etcd_unused(directory)
+    listed, has_data = find_member(etcd_members, address), run_steps(directory, has_etcd_data())
+    if has_data and not listed and not replaces:
         raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; to put that aside, add --replace")
-    if not has_etcd_data() and listed and listed.name and not replaces:
+    if not has_data and listed and listed.name and not replaces:
         raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
 
 
@@ -195,17 +188,3 @@ def _add_node(directory: Path, replaces: bool, report: Report) -> None:
             report(f"checking that the old {node} writes no heartbeats")
             cluster.replace_member(node)
         refuse_failures(check_registration(directory, node, read(cluster.store)))
-
-
-def _is_working(directory: Path, address: str) -> bool:
-    """Whether this machine's etcd member confirms calls, or runs as the learner of an interrupted join."""
-    own = find_member(ask_for_members(address), address)
-    return own is not None and (own.is_learner or has_quorum(directory, address))
-
-
-def _discard_member(admin: EtcdAdmin, address: str, report: Report) -> None:
-    """Remove this machine's etcd member, and put its data aside."""
-    # The removal needs a quorum, so it shows that the others have all data.
-    if damaged := find_member(admin.list_members(), address):
-        admin.remove(damaged.id)
-    report(f"the data of the old etcd member is now in {put_data_aside()}")

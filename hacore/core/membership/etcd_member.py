@@ -1,0 +1,288 @@
+"""This machine's etcd member: its settings and its data, how it joins, and how it is forced to continue alone.
+
+Debian's package etcd-server runs it; docs/etcd.md explains the settings. Each step can be repeated after an
+interruption. Steps raise OperationFailedError, StoreError and OSError.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from itertools import count
+
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership.machine_requests import (
+    CLIENT_PORT,
+    PEER_PORT,
+    AddLearner,
+    AskMembers,
+    CallStore,
+    HasPath,
+    ListMembers,
+    MakeDirectory,
+    PromoteLearner,
+    ReadFile,
+    RemoveMember,
+    RemovePath,
+    RenamePath,
+    ReportStep,
+    SyncDirectory,
+    WriteFile,
+)
+from hacore.core.membership.unit_control import control_unit, start_unit, stop_unit
+from hacore.core.protocol.requests import Read, RequestGenerator, Snapshot
+
+ETCD_DIRECTORY = "/etc/etcd"
+ETCD_MEMBER_NAME = "hacore-etcd-member"
+"""A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
+etcd asks for no password."""
+SETTINGS_FILE = "/etc/default/etcd"
+DATA_PARENT = "/var/lib/etcd"
+DATA_DIRECTORY = f"{DATA_PARENT}/hacore"
+
+HEADING = "# The etcd member of a hacore cluster. hacore does not change this file once the member has started.\n"
+SETTINGS = """\
+ETCD_NAME={name}
+ETCD_DATA_DIR={data}
+ETCD_LISTEN_CLIENT_URLS={client_url}
+ETCD_ADVERTISE_CLIENT_URLS={client_url}
+ETCD_LISTEN_PEER_URLS={peer_url}
+ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_url}
+ETCD_INITIAL_CLUSTER={cluster}
+ETCD_INITIAL_CLUSTER_STATE={state}
+ETCD_CERT_FILE={files}/member.pem
+ETCD_KEY_FILE={files}/member.key
+ETCD_TRUSTED_CA_FILE={files}/ca.pem
+ETCD_CLIENT_CERT_AUTH=true
+ETCD_PEER_CERT_FILE={files}/member.pem
+ETCD_PEER_KEY_FILE={files}/member.key
+ETCD_PEER_TRUSTED_CA_FILE={files}/ca.pem
+ETCD_PEER_CLIENT_CERT_AUTH=true
+ETCD_PEER_CERT_ALLOWED_HOSTNAME={member_name}
+ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true
+ETCD_BCRYPT_COST=4
+ETCD_PRE_VOTE=true
+ETCD_ELECTION_TIMEOUT=500
+ETCD_HEARTBEAT_INTERVAL=50
+ETCD_BACKEND_BATCH_INTERVAL=10s
+ETCD_AUTO_COMPACTION_MODE=periodic
+ETCD_AUTO_COMPACTION_RETENTION=10m
+"""
+IDENTITY_PREFIXES = ("ETCD_NAME=", "ETCD_LISTEN_CLIENT_U", "ETCD_LISTEN_PEER_", "ETCD_ADVERTISE_", "ETCD_INITIAL_")
+
+STOP_TIMEOUT_S = 3.0
+"""The stop of etcd 3.5.16 can hang, and systemd would wait 90 s. A takeover must survive a crash at any step anyway."""
+
+FORCED_PORT = 2381
+FORCED_SETTINGS = """\
+# hacore is making this member continue alone. If that was interrupted, run `hacore recover`; do not delete this file.
+ETCD_FORCE_NEW_CLUSTER=true
+# Neither daemons nor the old members must reach it meanwhile.
+ETCD_LISTEN_CLIENT_URLS={client_url}
+ETCD_PEER_TRUSTED_CA_FILE=
+# The database may have entries that the log has dropped. After a snapshot, new members copy the database instead.
+ETCD_SNAPSHOT_COUNT=1
+"""
+MAY_BE_OLD = "# Its data may be old.\n"
+DECISION_FILE = f"{ETCD_DIRECTORY}/takeover"
+HOLD_FILE = "/run/hacore-etcd-held"
+CURRENT_FILE = "/run/hacore-takeover/current.json"
+"""Exists while the member of a pair is current."""
+
+UNIT_DIRECTORY = "/etc/systemd/system/etcd.service.d"
+UNIT_FILE = f"{UNIT_DIRECTORY}/hacore.conf"
+UNIT_SETTINGS = f"""\
+# Written by hacore. etcd exits if its address is not up yet, and the package's unit would not start it again.
+[Unit]
+After=network-online.target
+StartLimitIntervalSec=0
+ConditionPathExists=!{HOLD_FILE}
+
+[Service]
+Restart=always
+RestartSec=2
+EnvironmentFile=-{DECISION_FILE}
+"""
+
+
+def format_url(address: str, port: int) -> str:
+    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
+
+
+def find_host(url: str) -> str:
+    """Return the address or the name in a URL; "" if it has none."""
+    found = re.search(r"//(\[.*\]|[^:/]*)", url)
+    return found[1].strip("[]").lower() if found else ""
+
+
+def is_etcd_configured() -> RequestGenerator[bool]:
+    """Whether hacore has written etcd's settings."""
+    return (yield from ReadFile(SETTINGS_FILE)).startswith(HEADING)
+
+
+def has_etcd_data() -> RequestGenerator[bool]:
+    """Whether the etcd member has started before. etcd creates its log last, and atomically."""
+    return (yield from HasPath(f"{DATA_DIRECTORY}/member/wal"))
+
+
+def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> RequestGenerator[None]:
+    """Start this machine's etcd member among ``peer_urls``, by name. If it is the only one, it creates the cluster."""
+    is_new = not (yield from has_etcd_data())
+    if is_new:
+        settings = SETTINGS.format(
+            name=name,
+            data=DATA_DIRECTORY,
+            client_url=format_url(address, CLIENT_PORT),
+            peer_url=format_url(address, PEER_PORT),
+            cluster=",".join(f"{peer}={url}" for peer, url in peer_urls.items()),
+            state="new" if len(peer_urls) == 1 else "existing",
+            files=ETCD_DIRECTORY,
+            member_name=ETCD_MEMBER_NAME,
+        )
+        yield from WriteFile(SETTINGS_FILE, _keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
+    yield from install_unit_settings()
+    yield from start_unit("etcd", restart=is_new)
+    # Otherwise the first etcd member would create an empty cluster if it ever lost its data.
+    if not (yield from has_etcd_joined()):
+        settings = yield from ReadFile(SETTINGS_FILE)
+        yield from WriteFile(SETTINGS_FILE, settings.replace("_STATE=new", "_STATE=existing"))
+
+
+def _keep_changed_settings(old: str, settings: str) -> str:
+    """Return the new file. A member that joins again gets only new URLs, and so keeps an operator's changes."""
+    if not old.startswith(HEADING):
+        return HEADING + settings
+    kept = [line for line in old.splitlines() if not line.startswith(IDENTITY_PREFIXES)]
+    return "\n".join([*kept, *(line for line in settings.splitlines() if line.startswith(IDENTITY_PREFIXES)), ""])
+
+
+def install_unit_settings() -> RequestGenerator[None]:
+    """Write the drop-in of etcd's unit. It takes effect when systemd reloads its units."""
+    yield from MakeDirectory(UNIT_DIRECTORY)
+    yield from WriteFile(UNIT_FILE, UNIT_SETTINGS)
+    yield from SyncDirectory(UNIT_DIRECTORY)
+
+
+def has_etcd_joined() -> RequestGenerator[bool]:
+    """Whether the settings are those of an etcd member of an existing cluster."""
+    return "_STATE=existing" in (yield from ReadFile(SETTINGS_FILE))
+
+
+def read_setting(name: str) -> RequestGenerator[str]:
+    """Return one of the member's settings; "" if hacore has set up no member."""
+    text = yield from ReadFile(SETTINGS_FILE)
+    lines = text.splitlines() if text.startswith(HEADING) else []
+    return dict(line.partition("=")[::2] for line in lines).get(name, "")
+
+
+def read_own_address() -> RequestGenerator[str]:
+    return find_host((yield from read_setting("ETCD_INITIAL_ADVERTISE_PEER_URLS")))
+
+
+# ------------------------------------------------------------------------------------------------ asking members
+
+
+def has_quorum(address: str) -> RequestGenerator[bool]:
+    """Whether the member at this address confirms a call."""
+    return isinstance((yield from CallStore(Read(()), address)), Snapshot)
+
+
+def is_only_voter(address: str) -> RequestGenerator[bool]:
+    members = yield from AskMembers(address)
+    return [find_host(member.peer_url) for member in members if not member.is_learner] == [address]
+
+
+def find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:
+    return next((member for member in members if member.peer_url == format_url(address, PEER_PORT)), None)
+
+
+# ------------------------------------------------------------------------------------------------------- joining
+
+
+def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
+    """Give this machine a voting member, as `hacore join` does. ``replaces``: discard one that does not work."""
+    if replaces and (yield from HasPath(DATA_DIRECTORY)) and not (yield from _is_working(address)):
+        # The removal needs a quorum, so it shows that the others have all data.
+        if damaged := find_member((yield from ListMembers(endpoints)), address):
+            yield from RemoveMember(endpoints, damaged.id)
+        aside = yield from put_data_aside()
+        yield from ReportStep(f"the data of the old etcd member is now in {aside}")
+    yield from add_member(endpoints, name, address)
+
+
+def _is_working(address: str) -> RequestGenerator[bool]:
+    """Whether this machine's etcd member confirms calls, or runs as the learner of an interrupted join."""
+    own = find_member((yield from AskMembers(address)), address)
+    return own is not None and (own.is_learner or (yield from has_quorum(address)))
+
+
+def add_member(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[None]:
+    """Add the member as a learner, start it, and promote it."""
+    peer_url = format_url(address, PEER_PORT)
+    # A member that has lost its data must get a new id: under the old one, it could vote twice in an election.
+    if not (yield from has_etcd_data()):
+        old = find_member((yield from ListMembers(endpoints)), address)
+        if old and old.name:
+            yield from RemoveMember(endpoints, old.id)
+    members = yield from AddLearner(endpoints, peer_url)
+    others = {other.name or other.id: other.peer_url for other in members if other.peer_url != peer_url}
+    yield from start_etcd_member(name, address, others | {name: peer_url})
+    yield from PromoteLearner(endpoints, peer_url)
+
+
+def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
+    """Stop the member, rename its data, and return the new name. Of merely outdated data, only the last is kept."""
+    yield from RemovePath(CURRENT_FILE)
+    yield from stop_unit("etcd", STOP_TIMEOUT_S)
+    yield from clear_decision()  # first, because a forced start without data could create an empty cluster
+    yield from RemovePath(HOLD_FILE)
+    if is_outdated:
+        aside = f"{DATA_DIRECTORY}.outdated"
+        yield from RemovePath(aside)
+    else:
+        for number in count(1):
+            aside = f"{DATA_DIRECTORY}.old{number}"
+            if not (yield from HasPath(aside)):
+                break
+    yield from RenamePath(DATA_DIRECTORY, aside)
+    yield from SyncDirectory(DATA_PARENT)
+    return aside
+
+
+# ----------------------------------------------------------------------------- the actions of the takeover table
+
+
+def hold_member() -> RequestGenerator[None]:
+    yield from WriteFile(HOLD_FILE, "")
+    yield from stop_unit("etcd", STOP_TIMEOUT_S)
+
+
+def release_member() -> RequestGenerator[None]:
+    yield from SyncDirectory(ETCD_DIRECTORY)  # the last step may have been interrupted before this
+    yield from RemovePath(HOLD_FILE)
+    yield from control_unit("start", "etcd", "--no-block")  # the start ends only with a quorum
+
+
+def record_decision(*, may_be_old: bool) -> RequestGenerator[None]:
+    """Make each start force the member. ``may_be_old``: its data may lack confirmed writes."""
+    text = FORCED_SETTINGS.format(client_url=format_url((yield from read_own_address()), FORCED_PORT))
+    if may_be_old:
+        text += MAY_BE_OLD
+    yield from WriteFile(DECISION_FILE, text)
+    yield from SyncDirectory(ETCD_DIRECTORY)
+
+
+def may_be_old() -> RequestGenerator[bool]:
+    """Whether the recorded decision is to continue with data that may lack confirmed writes."""
+    return MAY_BE_OLD in (yield from ReadFile(DECISION_FILE))
+
+
+def force_member() -> RequestGenerator[None]:
+    yield from SyncDirectory(ETCD_DIRECTORY)  # the last step may have been interrupted before this
+    yield from RemovePath(HOLD_FILE)
+    yield from control_unit("start", "etcd")
+
+
+def clear_decision() -> RequestGenerator[None]:
+    yield from RemovePath(DECISION_FILE)
+    yield from SyncDirectory(ETCD_DIRECTORY)

@@ -1,0 +1,228 @@
+"""The requests by which the steps of this package use a machine: its files, its units, etcd, and the network.
+
+Write ``text = yield from ReadFile(path)``. A request that fails raises OSError or a HacoreError at that place.
+:mod:`hacore.node.runtime.member_host` answers them on a machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
+
+from hacore.core.documents.schema import FenceDevice
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.protocol.requests import Clock, Request, RequestGenerator, ask
+
+A = TypeVar("A")
+
+CLIENT_PORT, PEER_PORT = 2379, 2380
+POLL_INTERVAL_S = 0.2
+
+
+class MachineRequest(Request[A]):
+    """A request that can follow ``yield from`` without :func:`ask`."""
+
+    def __iter__(self) -> RequestGenerator[A]:
+        return ask(self)
+
+
+# --------------------------------------------------------------------------------------------------------- files
+
+
+@dataclass
+class ReadFile(MachineRequest[str]):
+    """The text of a file; "" if it does not exist."""
+
+    path: str
+
+
+@dataclass
+class HasPath(MachineRequest[bool]):
+    """Whether a file or a directory exists."""
+
+    path: str
+
+
+@dataclass
+class WriteFile(MachineRequest[None]):
+    """Replace a file as a whole. A power loss can undo that, until its directory has been synced."""
+
+    path: str
+    text: str
+    mode: int = 0o644
+
+
+@dataclass
+class RemovePath(MachineRequest[None]):
+    """Remove a file or a whole directory, if it exists. A power loss can undo that, too."""
+
+    path: str
+
+
+@dataclass
+class RenamePath(MachineRequest[None]):
+    """Rename a directory. A power loss can undo that, too."""
+
+    path: str
+    new_path: str
+
+
+@dataclass
+class MakeDirectory(MachineRequest[None]):
+    """Create a directory, unless it exists."""
+
+    path: str
+
+
+@dataclass
+class SyncDirectory(MachineRequest[None]):
+    """Wait until the changes of the names in a directory are on disk."""
+
+    path: str
+
+
+class MachineConfig(NamedTuple):
+    """What the steps need of hacore.toml. A witness has no ``node``."""
+
+    node: str
+    endpoints: Sequence[str]
+
+
+@dataclass
+class LoadConfig(MachineRequest[MachineConfig]):
+    """Read hacore.toml. Raises RefusedError unless the store is etcd."""
+
+
+# --------------------------------------------------------------------------------------------- units and the process
+
+
+@dataclass
+class Systemctl(MachineRequest[bool]):
+    """Run systemctl, and return whether it has succeeded in time. Its job continues after a timeout."""
+
+    words: Sequence[str]
+    timeout_s: float | None = None
+
+
+@dataclass
+class Pause(MachineRequest[None]):
+    """Do nothing for this time."""
+
+    duration_s: float
+
+
+@dataclass
+class ReportStep(MachineRequest[None]):
+    """Show a step or a problem to the operator."""
+
+    text: str
+
+
+def poll(condition: Callable[[], RequestGenerator[object]], timeout_s: float) -> RequestGenerator[bool]:
+    """Check the condition again and again; return False if it still fails after ``timeout_s``."""
+    give_up_s = (yield from ask(Clock())) + timeout_s
+    while not (yield from condition()):
+        if (yield from ask(Clock())) >= give_up_s:
+            return False
+        yield from Pause(POLL_INTERVAL_S)
+    return True
+
+
+# ---------------------------------------------------------------------------------------------------------- etcd
+
+
+@dataclass
+class CallStore(MachineRequest[A]):
+    """Send a Read or a Transact through the member at ``address``; without one, through any member."""
+
+    call: Request[A]
+    address: str = ""
+    port: int = CLIENT_PORT
+    timeout_s: float = 2.0
+
+
+@dataclass
+class RecordCommand(MachineRequest[None]):
+    """Add a command about ``node`` to the history, through the member at ``address``. A failure is only logged."""
+
+    text: str
+    node: str = ""
+    address: str = ""
+    port: int = CLIENT_PORT
+
+
+@dataclass
+class AskMembers(MachineRequest[list[EtcdMember]]):
+    """The members that the one at this address has on record, also without a quorum; none if it is silent."""
+
+    address: str
+
+
+@dataclass
+class ListMembers(MachineRequest[list[EtcdMember]]):
+    """The members of the cluster. This and the next three requests retry for a minute, and then raise StoreError."""
+
+    endpoints: Sequence[str]
+
+
+@dataclass
+class AddLearner(MachineRequest[list[EtcdMember]]):
+    """Add a member without a vote, unless one has this URL. Returns the new list."""
+
+    endpoints: Sequence[str]
+    peer_url: str
+
+
+@dataclass
+class PromoteLearner(MachineRequest[None]):
+    """Let a member vote, once it has all data."""
+
+    endpoints: Sequence[str]
+    peer_url: str
+
+
+@dataclass
+class RemoveMember(MachineRequest[None]):
+    """Remove a member, if it is listed."""
+
+    endpoints: Sequence[str]
+    member_id: str
+
+
+# ------------------------------------------------------------------------------------------------- other machines
+
+
+@dataclass
+class FindListening(MachineRequest[list[str]]):
+    """Those of these addresses that belong to another machine, on which a member of any cluster accepts connections."""
+
+    addresses: Sequence[str]
+
+
+@dataclass
+class PingNodes(MachineRequest[list[str]]):
+    """The other nodes whose CRM answers a ping."""
+
+
+@dataclass
+class HasCarrier(MachineRequest[bool]):
+    """Whether the link of the interface with this address is up."""
+
+    address: str
+
+
+@dataclass
+class MonitorDevices(MachineRequest[None]):
+    """Query the devices of ``target`` in the background, if that is due. QueryPeerPower asks the same devices."""
+
+    target: str
+    levels: list[list[FenceDevice]]
+
+
+@dataclass
+class SwitchOff(MachineRequest[None]):
+    """Switch the machine with these devices off. Raises a HacoreError unless it is verified to be off in time."""
+
+    levels: list[list[FenceDevice]]
+    timeout_s: float

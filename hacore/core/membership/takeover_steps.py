@@ -1,0 +1,204 @@
+"""The observations and the actions of the takeover table: all the time in a pair, and once for ``hacore recover``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from hacore.core.daemons.takeover import (
+    ObservePair,
+    PairObservation,
+    PairSettings,
+    Takeover,
+    TakeoverStep,
+    confirm_others_off,
+    distrust_replicas,
+)
+from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import HacoreError, RefusedError, StoreError
+from hacore.core.membership import etcd_member
+from hacore.core.membership.machine_requests import (
+    CLIENT_PORT,
+    AskMembers,
+    CallStore,
+    HasCarrier,
+    HasPath,
+    ListMembers,
+    LoadConfig,
+    MonitorDevices,
+    Pause,
+    PingNodes,
+    ReadFile,
+    RecordCommand,
+    RemovePath,
+    ReportStep,
+    SwitchOff,
+    WriteFile,
+)
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import Committed, Read, Request, RequestGenerator, RowFired, Snapshot, Transact
+from hacore.core.protocol.table import Action
+from hacore.core.protocol.tables import takeover_table as protocol
+
+ROUND_S = 1.0
+CALL_TIMEOUT_S = 1.0
+POWER_OFF_TIMEOUT_S = 60.0
+BY_HAND = "if the other machine is off, run `hacore recover`"
+MESSAGES = {
+    "takeover.watching.current": "the store works",
+    "takeover.watching.rejoin": "the other machine has continued alone; rejoining its store",
+    "takeover.watching.maybe_old": f"waiting for the other machine, which may have newer data; {BY_HAND}",
+    "takeover.watching.wait": "no quorum; a takeover needs a silent peer, a running etcd here, and an armed cluster",
+    "takeover.suspecting.wait": f"the other machine is silent, but may return, or its devices fail; {BY_HAND}",
+    "takeover.held.continue": "switching the other machine off",
+    "takeover.watching.force": "making this machine's etcd member the only one",
+    "takeover.watching.release": "starting etcd",
+}
+"""What operators see, by row."""
+
+
+def refuse_second_store() -> RequestGenerator[None]:
+    """Raise RefusedError if each machine of a pair has a store of its own, as after a wrong `hacore recover`."""
+    address, peer_address = (yield from etcd_member.read_own_address()), (yield from _find_peer_address())
+    if (yield from etcd_member.is_only_voter(address)) and (yield from etcd_member.is_only_voter(peer_address)):
+        raise RefusedError(
+            "both machines have continued alone; to give up this machine's store, run "
+            "`systemctl stop etcd` and `hacore join --replace`"
+        )
+
+
+def _find_peer_address() -> RequestGenerator[str]:
+    config, address = (yield from LoadConfig()), (yield from etcd_member.read_own_address())
+    return next(host for host in map(etcd_member.find_host, config.endpoints) if host != address)
+
+
+def read_note() -> RequestGenerator[PairSettings | None]:
+    """Return what was noted with this machine's member being current; None if the member is not current."""
+    try:
+        return msgspec.json.decode((yield from ReadFile(etcd_member.CURRENT_FILE)), type=PairSettings)
+    except (OSError, msgspec.DecodeError):
+        return None
+
+
+def _is_excluded() -> RequestGenerator[bool]:
+    address = yield from _find_peer_address()
+    return (yield from etcd_member.has_quorum(address)) and (yield from etcd_member.is_only_voter(address))
+
+
+class TakeoverSteps:
+    """Turns the requests of :class:`Takeover` into those of a machine. Reports each new step and problem."""
+
+    def __init__(self, node: str, address: str, takeover: Takeover) -> None:
+        self._node, self._address, self._takeover = node, address, takeover
+        self._snapshot, self._last_text = Snapshot({}, 0), ""
+        self._steps: dict[Action, Callable[[], RequestGenerator[None]]] = {
+            protocol.NOTE_CURRENT: self._note_current,
+            protocol.HOLD_MEMBER: etcd_member.hold_member,
+            protocol.RELEASE_MEMBER: etcd_member.release_member,
+            protocol.SWITCH_PEER_OFF: self._switch_peer_off,
+            protocol.RECORD_DECISION: partial(etcd_member.record_decision, may_be_old=False),
+            protocol.FORCE_MEMBER: etcd_member.force_member,
+            protocol.CONFIRM_OTHERS_OFF: self._confirm_others_off,
+            protocol.CLEAR_DECISION: etcd_member.clear_decision,
+            protocol.REJOIN_STORE: self._rejoin,
+        }
+
+    def run_round(self) -> RequestGenerator[None]:
+        """Run one round of the table. The caller must have locked the member."""
+        requests, answer = self._takeover.run_steps(), None
+        while True:
+            try:
+                request = requests.send(answer)
+            except StopIteration:
+                return
+            answer = yield from self._answer(request)
+
+    def _answer(self, request: Request[Any]) -> RequestGenerator[Any]:
+        match request:
+            case ObservePair():
+                return (yield from self._observe())
+            case TakeoverStep(action):
+                return (yield from self._take_step(action))
+            case RowFired(row):
+                yield from self._report_once(MESSAGES.get(row, self._last_text))
+        return (yield request)
+
+    def _report_once(self, text: str) -> RequestGenerator[None]:
+        if text != self._last_text:
+            self._last_text = text
+            yield from ReportStep(text)
+
+    def _observe(self) -> RequestGenerator[PairObservation]:
+        """Examine as little as the table needs, because each silent machine costs a timeout."""
+        has_decision = yield from HasPath(etcd_member.DECISION_FILE)
+        is_held = yield from HasPath(etcd_member.HOLD_FILE)
+        noted = yield from read_note()
+        if has_decision or is_held:
+            return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
+        if (yield from self._read_documents()):
+            return PairObservation(member_confirms=True, noted=noted)
+        peer_answers = noted is not None and noted.peer in (yield from PingNodes())
+        if (noted is None or peer_answers) and (yield from _is_excluded()):
+            yield from RemovePath(etcd_member.CURRENT_FILE)  # it exists only after a wrong confirmation
+            return PairObservation(is_excluded=True)
+        if noted is None:
+            return PairObservation()
+        yield from MonitorDevices(noted.peer, noted.devices)
+        return PairObservation(
+            member_runs=bool((yield from AskMembers(self._address))),
+            peer_answers=peer_answers,
+            has_link=(yield from HasCarrier(self._address)),
+            noted=noted,
+        )
+
+    def _read_documents(self) -> RequestGenerator[bool]:
+        """Return whether this machine's member has confirmed a read."""
+        read = Read((MEMBERS, SETTINGS, STATUS, heartbeat_key("")))
+        answer = yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)
+        if isinstance(answer, Snapshot):
+            self._snapshot = answer
+        return isinstance(answer, Snapshot)
+
+    def _take_step(self, action: Action) -> RequestGenerator[bool]:
+        try:
+            yield from self._steps[action]()
+        except (HacoreError, OSError) as problem:
+            yield from self._report_once(str(problem))
+            yield from Pause(ROUND_S)  # the table may try again in the same round
+            return False
+        return True
+
+    def _note_current(self) -> RequestGenerator[None]:
+        settings = PairSettings.of(leave_out_invalid(self._snapshot), self._node)
+        if settings != self._takeover.seen.noted:
+            yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
+        yield from MonitorDevices(settings.peer, settings.devices)
+
+    def _switch_peer_off(self) -> RequestGenerator[None]:
+        noted = self._takeover.seen.noted
+        assert noted, "only a current member takes over"
+        yield from SwitchOff(noted.devices, POWER_OFF_TIMEOUT_S)
+
+    def _confirm_others_off(self) -> RequestGenerator[None]:
+        forced = self._address, etcd_member.FORCED_PORT
+        snapshot = yield from CallStore(Read(("",)), *forced)
+        if not isinstance(snapshot, Snapshot):
+            raise StoreError(f"the forced etcd member does not answer: {snapshot.reason}")
+        writes = confirm_others_off(snapshot, self._node)
+        if (yield from etcd_member.may_be_old()):
+            writes |= distrust_replicas(snapshot)
+        for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
+            if not isinstance((yield from CallStore(Transact({}, {key: value}), *forced)), Committed):
+                raise StoreError(f"the forced etcd member has not confirmed the write of {key}")
+        yield from RecordCommand("a takeover of the store, with all other machines off", self._node, *forced)
+
+    def _rejoin(self) -> RequestGenerator[None]:
+        endpoints = [etcd_member.format_url((yield from _find_peer_address()), CLIENT_PORT)]
+        has_data = yield from HasPath(etcd_member.DATA_DIRECTORY)
+        if has_data and not etcd_member.find_member((yield from ListMembers(endpoints)), self._address):
+            yield from etcd_member.put_data_aside(is_outdated=True)
+        yield from etcd_member.add_member(endpoints, self._node, self._address)

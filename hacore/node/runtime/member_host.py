@@ -1,0 +1,196 @@
+"""Answers the requests of :mod:`hacore.core.membership` on a real machine: files, systemctl, etcd and pings."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from itertools import compress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from hacore.core.errors import HacoreError, RefusedError, StoreError
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership import machine_requests as requests
+from hacore.core.membership.etcd_member import ETCD_DIRECTORY, format_url
+from hacore.core.membership.machine_requests import PEER_PORT
+from hacore.core.protocol.requests import Clock, Handlers, Read, RequestGenerator, RowFired, Transact, Unavailable
+from hacore.linux.clock import now_s
+from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
+from hacore.linux.peer_socket import find_addresses, has_carrier
+from hacore.linux.systemd_units import run_program
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+from hacore.node.config.machine import load_config, state_path
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.history.history_store import record_command
+from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
+from hacore.node.stores import Store
+from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_members
+from hacore.node.stores.etcd_connection import TlsFiles
+
+A = TypeVar("A")
+
+LOCK_FILE = Path("/run/hacore-etcd.lock")
+
+
+def run_steps(
+    directory: Path,
+    steps: RequestGenerator[A],
+    report: Callable[[str], object] = print,
+    handlers: Handlers | None = None,
+) -> A:
+    """Run steps on this machine, and return their result. ``handlers`` add to those of the host, or replace them."""
+    with closing(MemberHost(directory, report, handlers or {})) as host:
+        return host.run(steps)
+
+
+class MemberHost:
+    """Runs steps on this machine. Keeps its connections to the store as long as they work."""
+
+    def __init__(self, directory: Path, report: Callable[[str], object], handlers: Handlers) -> None:
+        self._directory = directory
+        self._stores: dict[tuple[str, int, float], Store] = {}
+        self._handlers: Handlers = {
+            Clock: lambda _: now_s(),
+            RowFired: lambda _: None,
+            requests.ReadFile: lambda it: _read_file(Path(it.path)),
+            requests.HasPath: lambda it: Path(it.path).exists(),
+            requests.WriteFile: lambda it: replace_file(Path(it.path), it.text.encode(), it.mode),
+            requests.RemovePath: lambda it: _remove_path(Path(it.path)),
+            requests.RenamePath: lambda it: Path(it.path).rename(it.new_path),
+            requests.MakeDirectory: lambda it: Path(it.path).mkdir(parents=True, exist_ok=True),
+            requests.SyncDirectory: lambda it: sync_directory(Path(it.path)),
+            requests.LoadConfig: lambda _: requests.MachineConfig(
+                load_config(directory).node, load_backend(directory).endpoints
+            ),
+            requests.Systemctl: lambda it: run_program("systemctl", *it.words, timeout_s=it.timeout_s),
+            requests.Pause: lambda it: time.sleep(it.duration_s),
+            requests.ReportStep: lambda it: report(it.text),
+            requests.CallStore: self._call_store,
+            requests.RecordCommand: lambda it: record_command(self._connect(it.address, it.port), it.text, it.node),
+            requests.AskMembers: lambda it: _ask_members(it.address),
+            requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
+            requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
+            requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
+            requests.RemoveMember: lambda it: open_admin(directory, it.endpoints).remove(it.member_id),
+            requests.FindListening: lambda it: _find_listening(it.addresses),
+            requests.PingNodes: self._ping_nodes,
+            requests.HasCarrier: lambda it: has_carrier(it.address),
+            **handlers,
+        }
+
+    def run(self, steps: RequestGenerator[A]) -> A:
+        """Answer all requests of the steps, and return their result. The error of a request is raised in the steps."""
+        resume: Callable[[Any], Any] = steps.send
+        answer = None
+        while True:
+            try:
+                request = resume(answer)
+            except StopIteration as end:
+                result: A = end.value
+                return result
+            try:
+                resume, answer = steps.send, self._handlers[type(request)](request)
+            except (HacoreError, OSError) as problem:
+                resume, answer = steps.throw, problem
+
+    def close(self) -> None:
+        while self._stores:
+            self._stores.popitem()[1].close()
+
+    def _connect(self, address: str, port: int, timeout_s: float = OPERATOR_TIMEOUT_S) -> Store:
+        if (address, port, timeout_s) not in self._stores:
+            backend = load_config(self._directory).store
+            if address:
+                backend = replace(backend, endpoints=(format_url(address, port),))
+            self._stores[address, port, timeout_s] = backend.open(self._directory, timeout_s)
+        return self._stores[address, port, timeout_s]
+
+    def _call_store(self, request: requests.CallStore[Any]) -> object:
+        answer: object = None
+        try:
+            store = self._connect(request.address, request.port, request.timeout_s)
+            match request.call:
+                case Read(prefixes):
+                    answer = store.read(prefixes)
+                case Transact(checks, writes):
+                    answer = store.transact(checks, writes)
+        except StoreError as problem:
+            answer = Unavailable(str(problem))
+        # A connection refuses a lower revision for ever, but the member may join another store before it answers again.
+        if isinstance(answer, Unavailable):
+            self.close()
+        return answer
+
+    def _ping_nodes(self, _: requests.PingNodes) -> list[str]:
+        node = load_config(self._directory).node
+        return find_answering(PeerDirectory.load(state_path(self._directory, node)), node)
+
+
+def _read_file(path: Path) -> str:
+    with suppress(FileNotFoundError):
+        return path.read_text()
+    return ""
+
+
+def _remove_path(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    path.unlink(missing_ok=True)
+
+
+@contextmanager
+def lock_member() -> Iterator[None]:
+    """Wait until no other command or takeover changes the member, and exclude them meanwhile."""
+    with os.fdopen(open_lock_file(LOCK_FILE)) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+def load_backend(directory: Path) -> EtcdBackend:
+    """Return the store in hacore.toml. Raises RefusedError unless it is etcd."""
+    backend = load_config(directory).store
+    if not isinstance(backend, EtcdBackend):
+        raise RefusedError(f"{directory} has no cluster on etcd; see `hacore create --help`")
+    return backend
+
+
+def read_root_password(directory: Path) -> str:
+    """Return the password of etcd's user root, which is kept with the authority. Raises OSError."""
+    return (directory / "authority" / "root-password").read_text().rstrip("\n")
+
+
+def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "") -> EtcdAdmin:
+    """Return the administration of etcd, with the files that :mod:`hacore.admin.machine.credentials` installs."""
+    tls = TlsFiles(*(directory / name for name in ("ca.pem", "client.pem", "client.key")))
+    return EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
+
+
+def _ask_members(address: str) -> list[EtcdMember]:
+    tls = TlsFiles(*(Path(ETCD_DIRECTORY, name) for name in ("ca.pem", "member.pem", "member.key")))
+    return read_known_members(format_url(address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
+
+
+def is_listening(address: str) -> bool:
+    """Whether a member of any cluster accepts connections at this address."""
+    with suppress(OSError), socket.create_connection((address, PEER_PORT), OPERATOR_TIMEOUT_S):
+        return True
+    return False
+
+
+def _find_listening(addresses: Sequence[str]) -> list[str]:
+    others = sorted({*addresses} - {*find_addresses()})
+    with ThreadPoolExecutor() as pool:
+        return list(compress(others, pool.map(is_listening, others)))
+
+
+def find_answering(peers: PeerDirectory, own_node: str = "") -> list[str]:
+    """Return the other nodes whose CRM answers a ping."""
+    return [node for node, pong in ping_peers(peers, own_node).items() if pong.addresses and node != own_node]
