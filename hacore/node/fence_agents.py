@@ -12,7 +12,7 @@ parameters are checked before every use of a device, because the settings may be
 
 A node's devices are arranged in *levels*. The devices of a level are used together, as for a node with two power
 supplies: all are switched off first, then the status of each is queried. The levels are tried in order until every
-device of one level reports off; each level gets an equal share of the remaining time.
+device of one level reports off; the levels share the remaining time in proportion to their agents' timeouts.
 
 :mod:`hacore.core.evidence.reset` decides whether the answers show that the node is off.
 """
@@ -29,12 +29,21 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
 
 from hacore.core.errors import HacoreError
-from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+from hacore.core.evidence.reset import (
+    BMC_AGENTS,
+    Device,
+    DeviceSettings,
+    Levels,
+    explain_doubtful_switch,
+    explain_remaining_power,
+    find_power_off_limit_s,
+    is_explicit,
+)
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import SecretFileError, read_secret
 
@@ -63,14 +72,6 @@ REFUSED_AGENTS = {
 """Agents whose "off" does not mean that the node has no power, although they offer all actions, each with the reason.
 
 Source, unless another is named: https://github.com/ClusterLabs/fence-agents/blob/v4.12.1/agents"""
-
-BMC_AGENTS = frozenset(
-    f"fence_{name}" for name in ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilan", "ipmilanplus", "redfish")
-)
-"""Agents that report off only if the machine's own controller has answered so, and never after an error.
-
-Source: ``get_power_status`` in fence_redfish and fence_ipmilan 4.12.1; the others are copies of fence_ipmilan. Many
-other agents, such as fence_virsh and fence_apc_snmp, report off for answers that they do not understand."""
 
 REFUSED_PARAMETERS = {
     "missing_as_off": "a machine that the device cannot find would count as off",
@@ -186,14 +187,17 @@ def drop_false_booleans(metadata: AgentMetadata, values: Mapping[str, str]) -> d
     return {name: value for name, value in values.items() if is_needed(metadata.parameters[name], value)}
 
 
-FenceDevice: TypeAlias = Mapping[str, Any]
-"""A device as in the settings: ``agent``, and ``parameters`` by name, each a string or ``{"file": path}``."""
-
 AGENT_PATH = "/usr/sbin:/sbin"
 """Where fence agents are searched for, in addition to the PATH."""
 STATUS_ON, STATUS_OFF = 0, 2
 ALREADY_OFF = "already off"
 """Part of the output of ``off`` if there was nothing to switch off."""
+VIRSH_REASON_QUERY = " --reason | sed -E 's/^shut off .(shutdown|destroyed|crashed).$/idle/'"
+"""Appended to the name of a guest, this makes fence_virsh report *on* exactly if the guest has ended.
+
+The agent types ``virsh domstate NAME`` into a shell on the host, and reports on for a few answers, such as "idle". All
+others are "off" to it: "command not found", a guest that sleeps or is still shutting down, and the "shut off" of one
+that was saved or has migrated. Its verbose output would show the answer, but also writes the password to the syslog."""
 ORPHAN_KILL_DELAY_S = 1.0
 """How long after its deadline ``timeout`` kills an agent whose starter was killed and cannot do it."""
 
@@ -227,35 +231,37 @@ class Outlet:
     parameters: Mapping[str, str]
 
 
-def power_off(levels: Sequence[Sequence[FenceDevice]], until_s: float, recently_on: Sequence[FenceDevice] = ()) -> None:
+def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] = ()) -> str:
     """Switch a node off. Returns once all devices of one level have reported off, after they were switched off.
 
-    ``recently_on``: the devices that have reported on a short time ago.
+    ``were_on``: the devices that reported on when the node was last alive. The result is a clause for the history.
 
     Raises :class:`PowerError`, with the reason for each level, no later than ``until_s``. The power may be off or on
     then.
     """
     reasons = []
-    for number, devices in enumerate(levels, 1):
-        share_s = (until_s - now_s()) / (len(levels) - number + 1)
+    for index, devices in enumerate(levels):
+        share = find_power_off_limit_s([devices]) / find_power_off_limit_s(levels[index:])
         try:
-            _switch_off(devices, now_s() + share_s, recently_on)
+            outcome = _switch_off(devices, now_s() + share * (until_s - now_s()), were_on)
         except PowerError as problem:
-            reasons.append(f"level {number}: {problem}")
+            reasons.append(f"level {index + 1}: {problem}")
         else:
-            return
+            agents = " and ".join(device["agent"] for device in devices)
+            return f"{agents} (level {index + 1}) {outcome}"
     raise PowerError("; ".join(reasons))
 
 
-def _switch_off(devices: Sequence[FenceDevice], until_s: float, recently_on: Sequence[FenceDevice]) -> None:
+def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequence[DeviceSettings]) -> str:
     found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
     described = [
-        (Device(device["agent"], is_bmc(device), device in recently_on, len(outlets)), outlets)
+        (Device(device["agent"], is_explicit(device) and device in were_on), outlets)
         for device, outlets in zip(devices, found, strict=True)
     ]
-    _run_on_all(lambda pair: _cut_power(*pair, until_s), described)
+    were_off = _run_on_all(lambda pair: _cut_power(*pair, until_s), described)
     if doubt := explain_remaining_power(_run_on_all(lambda outlets: _read_state(outlets, until_s), found)):
         raise PowerError(doubt)
+    return "found it off" if all(were_off) else "switched it off"
 
 
 def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
@@ -264,12 +270,7 @@ def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
         return list(pool.map(action, items))
 
 
-def is_bmc(device: FenceDevice) -> bool:
-    """Whether the device's agent is one of :data:`BMC_AGENTS`."""
-    return device["agent"] in BMC_AGENTS
-
-
-def query_status(device: FenceDevice, until_s: float) -> str:
+def query_status(device: DeviceSettings, until_s: float) -> str:
     """Return the power state that the device reports, ``on`` or ``off``. Raises :class:`PowerError`."""
     return _read_state(_find_outlets(device, until_s), until_s)
 
@@ -304,7 +305,7 @@ def require_valid_parameters(agent: str, metadata: AgentMetadata, values: Mappin
         raise PowerError(f"{agent}: {'; '.join(errors)} (see {agent} -o metadata)")
 
 
-def _find_outlets(device: FenceDevice, until_s: float) -> list[Outlet]:
+def _find_outlets(device: DeviceSettings, until_s: float) -> list[Outlet]:
     """Return what the device switches, one outlet per plug. Raises :class:`PowerError` if hacore cannot use it.
 
     Agents accept a list of plugs, but some, such as fence_apc_snmp, switch only the first one and then report off. The
@@ -315,7 +316,7 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[Outlet]:
     values = {name: _read_value(value) for name, value in device.get("parameters", {}).items()}
     require_valid_parameters(agent, metadata, values)
     parameters = drop_false_booleans(metadata, values)
-    if is_bmc(device) and "power_wait" in metadata.parameters:
+    if agent in BMC_AGENTS and "power_wait" in metadata.parameters:
         parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
     plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
     if plug_name is None or "plug_separator" not in metadata.parameters:
@@ -324,12 +325,17 @@ def _find_outlets(device: FenceDevice, until_s: float) -> list[Outlet]:
     return [Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
 
 
-def _cut_power(device: Device, outlets: Sequence[Outlet], until_s: float) -> None:
-    """Switch a device's outlets off. Raises :class:`PowerError` at the first answer that does not count."""
+def _cut_power(device: Device, outlets: Sequence[Outlet], until_s: float) -> bool:
+    """Switch a device's outlets off, and return whether they were off already.
+
+    Raises :class:`PowerError` at the first answer that does not count.
+    """
+    was_off = False
     for outlet in outlets:
         was_off = ALREADY_OFF in run_action(outlet, "off", until_s).lower()
         if doubt := explain_doubtful_switch(device, was_off=was_off):
             raise PowerError(doubt)
+    return was_off
 
 
 def _read_state(outlets: Sequence[Outlet], until_s: float) -> str:
@@ -338,6 +344,24 @@ def _read_state(outlets: Sequence[Outlet], until_s: float) -> str:
 
 
 def _read_outlet_state(outlet: Outlet, until_s: float) -> str:
+    state = _run_status(outlet, until_s)
+    if state == "off" and outlet.agent == "fence_virsh":
+        _require_ended_guest(outlet, until_s)
+    return state
+
+
+def _require_ended_guest(outlet: Outlet, until_s: float) -> None:
+    """Raise :class:`PowerError` unless libvirt states that the guest has ended. See :data:`VIRSH_REASON_QUERY`."""
+    name = "port" if "port" in outlet.parameters else "plug"
+    guest = outlet.parameters.get(name, "")
+    if _run_status(Outlet(outlet.agent, {**outlet.parameters, name: guest + VIRSH_REASON_QUERY}), until_s) != "on":
+        raise PowerError(
+            f"fence_virsh reports off, but libvirt does not state that {guest} was shut down, destroyed or has "
+            f"crashed; run `virsh domstate {guest} --reason` on its host"
+        )
+
+
+def _run_status(outlet: Outlet, until_s: float) -> str:
     result = _run_agent(outlet, "status", until_s)
     words = {line.strip().lower() for line in result.stdout.splitlines()}
     for state, expected in (("on", STATUS_ON), ("off", STATUS_OFF)):

@@ -32,7 +32,7 @@ MAX_SWITCH_S, MAX_STATUS_S, MAX_LATE_S = 1.5, 0.5, 30.0
 """How long a device may take to power off a node, and how long a late device may. ``MAX_STATUS_S`` limits the time
 until it then reads the power state, and the time until its answer arrives."""
 REGISTRATION_RETRY_S = 1.0
-_DEVICE = Device("fence_sim", is_bmc=True, was_recently_on=True, outlets=1)
+_DEVICE = Device("fence_sim", is_off_credible=True)
 
 
 def fencing_setting(nodes: Iterable[str]) -> JSON:

@@ -14,6 +14,7 @@ from hacore.admin.importing.cib_document import Cib, CibElement, UntranslatableE
 from hacore.admin.importing.cib_resources import Primitive
 from hacore.core.documents.schema import FenceDevice
 from hacore.core.errors import InvalidInputError
+from hacore.core.evidence.reset import BMC_AGENTS
 from hacore.core.protocol.requests import JSON
 from hacore.linux.clock import now_s
 from hacore.node import fence_agents
@@ -116,7 +117,7 @@ def _translate_device(cib: Cib, primitive: Primitive, users: list[str]) -> dict[
         raise UntranslatableError("fencing", reason, WATCHDOG_ADVICE)
     plugs = _find_plugs(given, users)
     targets = {node: plugs[node.lower()] or node for node in cib.nodes if node.lower() in plugs}
-    has_one_machine = agent in fence_agents.BMC_AGENTS or AGENTS_WITHOUT_PLUG.fullmatch(agent)
+    has_one_machine = agent in BMC_AGENTS or AGENTS_WITHOUT_PLUG.fullmatch(agent)
     if has_one_machine and not {"ip", "ipaddr", "plug", "port"} & parameters.keys():
         raise UntranslatableError("fencing", "it has no address of its own", "add it with `hacore fencing add`")
     is_fixed = has_one_machine or argument == "none" or {"plug", "port", argument} & parameters.keys()

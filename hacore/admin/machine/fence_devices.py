@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from hacore.core.evidence.reset import DeviceSettings
 from hacore.linux.clock import now_s
 from hacore.node.fence_agents import (
     AgentMetadata,
-    FenceDevice,
     Outlet,
     PowerError,
     RefusedAgentError,
@@ -37,7 +37,7 @@ def find_agents(timeout_s: float) -> dict[str, str]:
         return dict(zip(agents, pool.map(explain_refusal, agents), strict=True))
 
 
-def validate_device(device: FenceDevice, until_s: float) -> AgentMetadata:
+def validate_device(device: DeviceSettings, until_s: float) -> AgentMetadata:
     """Return the agent's metadata. Raises :class:`PowerError` if the device can never work as configured. Does not
     connect to it.
 

@@ -17,6 +17,7 @@ from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import STATUS, NodeFailure, dump, members_of, settings_of, status_summary_of
 from hacore.core.documents.service_facts import get_facts_basis
 from hacore.core.documents.validation import keep_unread_parts
+from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.remedies import find_lasting_failures, may_fence_for_stop
@@ -108,9 +109,6 @@ ABSENCE_TIMEOUT_S = 3600.0
 
 EXPIRY_DELAY_S = 0.001
 """How long after the expiry of a lock a CRM wakes up, so that rounding does not make it wake too early."""
-
-POWER_OFF_TIMEOUT_S = 60.0
-"""How long a power-off may take if no lock is about to expire instead."""
 
 
 class NodeWatch:
@@ -219,10 +217,10 @@ class PowerOffs:
         self._pending = 0
         """How many power-offs are still without an outcome, including those that no longer matter."""
 
-    def request(self, node: str, until_s: float, snapshot: Snapshot) -> RequestGenerator[None]:
+    def request(self, node: str, until_s: float, levels: JSON) -> RequestGenerator[None]:
         self._pending += 1
         yield from ask(EmitEvent("power_off_asked", {"node": node}))
-        yield from ask(PowerOff(node, self.revisions[node], until_s, dump(settings_of(snapshot).fencing[node])))
+        yield from ask(PowerOff(node, self.revisions[node], until_s, levels))
 
     def collect_outcomes(self, now_s: float) -> RequestGenerator[None]:
         if not self._pending:
@@ -653,9 +651,9 @@ class Crm(Daemon):
     def _power_off(self) -> RequestGenerator[None]:
         node = self.node_to_fence
         expires_s = self.watch.find_remaining_s(self.snapshot, agent_lock_key(node), self.now_s)
-        timeout_s = expires_s if expires_s > 0 else POWER_OFF_TIMEOUT_S
-        until_s = self.now_s + timeout_s
-        yield from self.power_offs.request(node, until_s, self.snapshot)
+        levels = dump(settings_of(self.snapshot).fencing[node])
+        timeout_s = expires_s if expires_s > 0 else find_power_off_limit_s(levels)
+        yield from self.power_offs.request(node, self.now_s + timeout_s, levels)
 
     @performs(protocol.TAKE_AGENT_LOCK)
     def _take_agent_lock(self) -> RequestGenerator[None]:

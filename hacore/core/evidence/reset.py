@@ -8,7 +8,8 @@ finding can only veto it: a wrong finding may cause a reset, but does not preven
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from itertools import chain
+from typing import Any, NamedTuple, TypeAlias
 
 from hacore.core.evidence.observations import Unknown
 from hacore.core.protocol.requests import Job
@@ -52,22 +53,127 @@ def _abbreviate(names: Sequence[str]) -> str:
 # ------------------------------------------------------------------------------------------------ power fencing
 #
 # A device that was off before the power-off may belong to a spare machine, or its agent may have failed. Such a device
-# counts only if it is a BMC that has recently reported on.
+# counts only if its "off" is explicit, and it has reported on when its node was last alive.
+
+DeviceSettings: TypeAlias = Mapping[str, Any]
+"""A device as in the settings: ``agent``, and ``parameters`` by name, each a string or ``{"file": path}``."""
+Levels: TypeAlias = Sequence[Sequence[DeviceSettings]]
+
+BMC_AGENTS = frozenset(
+    f"fence_{name}" for name in ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilan", "ipmilanplus", "redfish")
+)
+"""Agents that report off only if the machine's own controller has answered so, and never after an error.
+
+Source: ``get_power_status`` in fence_redfish and fence_ipmilan 4.12.1; the others are copies of fence_ipmilan. Many
+other agents, such as fence_apc_snmp, report off for answers that they do not understand."""
+
+EXPLICIT_AGENTS = BMC_AGENTS | {"fence_gce", "fence_openstack", "fence_virsh", "fence_xenapi"}
+"""Agents whose "off" is never an error, nor a guest that is unknown, suspended or on another host.
+
+In 4.12.1 and 4.16.0, they report off only for TERMINATED (gce), SHUTOFF (openstack) and Halted (xenapi). fence_virsh is
+also asked for libvirt's reason. The agents for VMware, Proxmox VE, AWS and Azure report a guest off that was suspended
+to disk, and whose services continue when it is resumed."""
+
+MAX_ON_AGE_S = 140.0
+"""How long before a node's last sign of life its device must have reported on: enough for one query to fail."""
+
+POWER_TIMEOUTS_S = {
+    "fence_aliyun": 60,
+    "fence_aws": 60,
+    "fence_azure_arm": 150,
+    "fence_gce": 60,
+    "fence_ibm_powervs": 120,
+    "fence_ibm_vpc": 30,
+    "fence_kubevirt": 40,
+    "fence_openstack": 60,
+}
+"""The agents that have a default of their own for ``power_timeout``, as of 4.16.0."""
+AGENT_DELAYS_S = {"delay": 0, "login_timeout": 5, "power_wait": 0, "power_timeout": 20}
+"""The parameters for which an agent waits during ``off``, with their defaults in fence-agents' lib/fencing.py.py."""
+QUERIES_S = 35.0
+"""The time for starting an agent, and for the queries before and after it switches. Some BMCs need 14 s for each."""
 
 
 class Device(NamedTuple):
     """What is known of a fence device before it is used."""
 
     agent: str
-    is_bmc: bool
-    was_recently_on: bool
-    outlets: int
+    is_off_credible: bool
+    """Whether :func:`is_explicit` holds for it, and :meth:`PowerHistory.has_been_on` for its reports."""
+
+
+class PowerHistory(NamedTuple):
+    """When a device has reported what, and when its node was last alive. The times are of one boot; 0 is never."""
+
+    on_s: float = 0.0
+    """When the last query began that has reported on."""
+    off_s: float = 0.0
+    """When the first query since then ended that has reported off."""
+    alive_s: float = 0.0
+
+    def add_report(self, state: str, began_s: float, ended_s: float) -> PowerHistory:
+        """Return the history after a query that has reported ``on`` or ``off``."""
+        if state == "on":
+            return self._replace(on_s=began_s, off_s=0.0)
+        return self._replace(off_s=self.off_s or ended_s)
+
+    def has_been_on(self) -> bool:
+        """Whether the device reported on when its node was last alive, however long ago that was."""
+        if 0 < self.off_s < self.alive_s:  # the node has returned, or the device controls another machine by now
+            return False
+        return self.on_s > 0 and self.alive_s - self.on_s <= MAX_ON_AGE_S
+
+
+def is_explicit(device: DeviceSettings) -> bool:
+    """Whether the device reports off only if its machine is off."""
+    return device["agent"] in EXPLICIT_AGENTS and _count_outlets(device) == 1  # "on" does not show which outlet
+
+
+def covers_crash(levels: Levels) -> bool:
+    """Whether these devices can show that their node is off if it has gone off by itself. A pair needs that."""
+    return any(all(map(is_explicit, devices)) for devices in levels)
+
+
+def explain_uncovered_crash(node: str, levels: Levels) -> str:
+    """Return why a pair with these devices does not take over from a node that is off; "" if it does, or has none."""
+    if not levels or covers_crash(levels):
+        return ""
+    agents = ", ".join(sorted({device["agent"] for device in chain.from_iterable(levels)}))
+    return (
+        f"the fence devices of {node} cover no crash: if {node} is off already, the answer of {agents} does not prove "
+        "that, so its services wait for `hacore recover`"
+    )
+
+
+def find_switch_time_s(levels: Levels) -> float:
+    """Return how long the agents' own timeouts allow for cutting a node's power, with all its levels in turn."""
+    return sum(max(map(_sum_delays_s, devices), default=0.0) for devices in levels)
+
+
+def find_power_off_limit_s(levels: Levels) -> float:
+    """Return the time limit for switching a node off, and verifying that: 60 s per level with the usual defaults."""
+    return find_switch_time_s(levels) + QUERIES_S * len(levels)
+
+
+def _sum_delays_s(device: DeviceSettings) -> float:
+    delays_s = dict(AGENT_DELAYS_S)
+    if device["agent"] in POWER_TIMEOUTS_S:
+        delays_s["power_timeout"] = POWER_TIMEOUTS_S[device["agent"]]
+    for name, value in device.get("parameters", {}).items():
+        if name in delays_s and str(value).isdecimal():
+            delays_s[name] = int(value) or delays_s[name]  # to an agent, a timeout of 0 is endless
+    return _count_outlets(device) * sum(delays_s.values())
+
+
+def _count_outlets(device: DeviceSettings) -> int:
+    parameters = device.get("parameters", {})
+    plugs = str(parameters.get("plug", parameters.get("port", "")))
+    return len(plugs.split(str(parameters.get("plug_separator") or ",")))
 
 
 def explain_doubtful_switch(device: Device, *, was_off: bool) -> str:
     """Return why the device's answer to ``off`` shows nothing about its node; "" if it counts."""
-    has_changed = device.is_bmc and device.was_recently_on and device.outlets == 1  # "on" does not show which outlet
-    if was_off and not has_changed:
+    if was_off and not device.is_off_credible:
         return f"{device.agent} had nothing to switch off; it may control another machine"
     return ""
 

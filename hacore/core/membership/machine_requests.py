@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 from hacore.core.documents.schema import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.protocol.requests import Clock, Request, RequestGenerator, ask
+from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snapshot, ask
 
 A = TypeVar("A")
 
@@ -218,6 +218,10 @@ class MonitorDevices(MachineRequest[None]):
 
     target: str
     levels: list[list[FenceDevice]]
+    snapshot: Snapshot | None = None
+    """Documents that were just read, with the target's heartbeat."""
+    answered_s: float = 0.0
+    """When a ping was sent that the target has just answered."""
 
 
 @dataclass

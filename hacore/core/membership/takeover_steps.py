@@ -17,9 +17,10 @@ from hacore.core.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS
+from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, dump
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, RefusedError, StoreError
+from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.membership import etcd_member
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
@@ -40,13 +41,22 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import Committed, Read, Request, RequestGenerator, RowFired, Snapshot, Transact
+from hacore.core.protocol.requests import (
+    Clock,
+    Committed,
+    Read,
+    Request,
+    RequestGenerator,
+    RowFired,
+    Snapshot,
+    Transact,
+    ask,
+)
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import takeover_table as protocol
 
 ROUND_S = 1.0
 CALL_TIMEOUT_S = 1.0
-POWER_OFF_TIMEOUT_S = 60.0
 BY_HAND = "if the other machine is off, run `hacore recover`"
 MESSAGES = {
     "takeover.watching.current": "the store works",
@@ -141,13 +151,14 @@ class TakeoverSteps:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
         if (yield from self._read_documents()):
             return PairObservation(member_confirms=True, noted=noted)
+        pinged_s = yield from ask(Clock())
         peer_answers = noted is not None and noted.peer in (yield from PingNodes())
         if (noted is None or peer_answers) and (yield from _is_excluded()):
             yield from RemovePath(etcd_member.CURRENT_FILE)  # it exists only after a wrong confirmation
             return PairObservation(is_excluded=True)
         if noted is None:
             return PairObservation()
-        yield from MonitorDevices(noted.peer, noted.devices)
+        yield from MonitorDevices(noted.peer, noted.devices, answered_s=pinged_s if peer_answers else 0.0)
         return PairObservation(
             member_runs=bool((yield from AskMembers(self._address))),
             peer_answers=peer_answers,
@@ -176,12 +187,12 @@ class TakeoverSteps:
         settings = PairSettings.of(leave_out_invalid(self._snapshot), self._node)
         if settings != self._takeover.seen.noted:
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
-        yield from MonitorDevices(settings.peer, settings.devices)
+        yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
 
     def _switch_peer_off(self) -> RequestGenerator[None]:
         noted = self._takeover.seen.noted
         assert noted, "only a current member takes over"
-        yield from SwitchOff(noted.devices, POWER_OFF_TIMEOUT_S)
+        yield from SwitchOff(noted.devices, find_power_off_limit_s(dump(noted.devices)))
 
     def _confirm_others_off(self) -> RequestGenerator[None]:
         forced = self._address, etcd_member.FORCED_PORT

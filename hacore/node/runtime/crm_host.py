@@ -1,23 +1,22 @@
 """The CRM's process on a real node: power fencing, and the answers to peers.
 
-Each power-off runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the BMCs of the
-other nodes, because it may become master when one of these nodes fails. A BMC that has changed from on to off shows
-that its node has lost power, so the master need not wait for the node's lock.
+Each power-off runs in a thread of its own, while the CRM's rounds continue. Every CRM also monitors the devices of the
+other nodes, because it may become master when one of these nodes fails. A BMC or hypervisor that has changed from on to
+off shows that its node has lost power, so the master need not wait for the node's lock.
 """
 
 from __future__ import annotations
 
 import threading
-from contextlib import suppress
 from functools import partial
-from math import inf
 from pathlib import Path
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import SETTINGS, dump, settings_of
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.protocol.locks import Lock
+from hacore.core.evidence.reset import DeviceSettings, PowerHistory
+from hacore.core.protocol.locks import Lock, has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     CollectPowerOutcomes,
     CountVotes,
@@ -28,7 +27,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask, TaskRunner
-from hacore.node.fence_agents import FenceDevice, PowerError, is_bmc, power_off, query_status, read_metadata
+from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
@@ -38,8 +37,6 @@ from hacore.services.registry import describe_service
 
 MONITOR_INTERVAL_S = 60.0
 MONITOR_TIMEOUT_S = 20.0
-MAX_ON_AGE_S = 2 * MONITOR_INTERVAL_S + MONITOR_TIMEOUT_S
-"""For how long a report of "on" counts: long enough for one query to fail."""
 GATHER_S = 1.0
 """For how long a CRM that is not needed as master lets changes of the documents accumulate."""
 
@@ -84,31 +81,44 @@ class CrmHost(DaemonHost[Crm]):
 
 
 class DeviceMonitor:
-    """Records when one device of the node ``target`` last reported on."""
+    """Keeps the history of one device of the node ``target``: its reports, and the node's signs of life."""
 
-    def __init__(self, target: str, device: FenceDevice) -> None:
+    def __init__(self, target: str, device: DeviceSettings) -> None:
         self.target, self.device = target, device
-        self._on_s = -inf
-        self._task = BackgroundTask(self._query, f"monitor {target}")
+        self.history = PowerHistory()
+        self._lock = threading.Lock()
+        self._heartbeat_revision, self._read_s = 0, 0.0
+        self._task = BackgroundTask(self.query, f"monitor {target}")
 
-    def is_recently_on(self) -> bool:
-        return now_s() - self._on_s <= MAX_ON_AGE_S
+    def observe_heartbeat(self, snapshot: Snapshot) -> None:
+        """Take a new heartbeat as a sign of life, at the time of the previous snapshot: it may be that old."""
+        revision = snapshot[heartbeat_key(self.target)].revision
+        if revision != self._heartbeat_revision and not has_departed(snapshot, self.target):
+            self.note_alive(self._read_s)
+        self._heartbeat_revision, self._read_s = revision, now_s()
 
-    def has_missed_report(self) -> bool:
-        """Whether the device has not reported on for longer than the usual interval between queries."""
-        return now_s() - self._on_s > MONITOR_INTERVAL_S
+    def note_alive(self, alive_s: float) -> None:
+        """Record that the node was alive at this time, or later."""
+        with self._lock:
+            had_been_on = self.history.has_been_on()
+            self.history = self.history._replace(alive_s=max(alive_s, self.history.alive_s))
+            if had_been_on and not self.history.has_been_on():  # the node has returned, and may soon fail again
+                self._task.start()
 
     def query_if_due(self, interval_s: float = 0.0) -> None:
         """Query the device in the background, at most once per interval; by default that is MONITOR_INTERVAL_S."""
         self._task.start_if_due(interval_s or MONITOR_INTERVAL_S)
 
-    def _query(self) -> None:
-        begin_s = now_s()
-        until_s = begin_s + MONITOR_TIMEOUT_S
-        with suppress(PowerError, OSError):  # `hacore doctor` reports devices that fail
-            read_metadata(self.device["agent"], until_s)  # cached from now on, for the power-off
-            if is_bmc(self.device) and query_status(self.device, until_s) == "on":
-                self._on_s = begin_s
+    def query(self) -> str:
+        """Return what the device reports now: ``on``, ``off``, or "" if it fails."""
+        began_s = now_s()
+        try:
+            state = query_status(self.device, began_s + MONITOR_TIMEOUT_S)
+        except (PowerError, OSError):  # `hacore doctor` reports devices that fail
+            return ""
+        with self._lock:
+            self.history = self.history.add_report(state, began_s, now_s())
+        return state
 
 
 class FencingWorkers:
@@ -133,9 +143,10 @@ class FencingWorkers:
                 for device in level
             ]
         for monitor in self._monitors:
+            monitor.observe_heartbeat(snapshot)
             monitor.query_if_due()
 
-    def _get_monitor(self, target: str, device: FenceDevice) -> DeviceMonitor:
+    def _get_monitor(self, target: str, device: DeviceSettings) -> DeviceMonitor:
         """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
         known = (monitor for monitor in self._monitors if (monitor.target, monitor.device) == (target, device))
         return next(known, DeviceMonitor(target, device))
@@ -149,12 +160,12 @@ class FencingWorkers:
         return self._tasks.collect()
 
     def _switch_off(self, request: PowerOff) -> PowerOutcome:
-        recently_on = [
+        were_on = [
             monitor.device
             for monitor in self._monitors
-            if monitor.target == request.target and monitor.is_recently_on()
+            if monitor.target == request.target and monitor.history.has_been_on()
         ]
-        power_off(request.levels, request.until_s, recently_on)
+        power_off(request.levels, request.until_s, were_on)
         return PowerOutcome(request.target, request.revision, off=True)
 
     def _fail(self, request: PowerOff, problem: BaseException) -> PowerOutcome:

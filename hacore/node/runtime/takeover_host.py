@@ -10,21 +10,27 @@ from itertools import chain
 from pathlib import Path
 from typing import NoReturn
 
+from msgspec import DecodeError, json
+
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.schema import dump
 from hacore.core.errors import RefusedError
-from hacore.core.membership.etcd_member import read_own_address
+from hacore.core.evidence.reset import PowerHistory, is_explicit
+from hacore.core.membership.etcd_member import CURRENT_FILE, read_own_address
 from hacore.core.membership.machine_requests import MonitorDevices, SwitchOff
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.protocol.requests import Handlers
 from hacore.linux.clock import now_s
+from hacore.linux.file_access import replace_private
 from hacore.linux.systemd_status import SystemdNotifier
 from hacore.node.config.machine import load_config
-from hacore.node.fence_agents import FenceDevice, PowerError, power_off, query_status
-from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
+from hacore.node.fence_agents import power_off
+from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, DeviceMonitor
 from hacore.node.runtime.member_host import MemberHost, lock_member
 
-RETURN_INTERVAL_S = 10.0
+RETRY_INTERVAL_S = 10.0
+"""How often a device is queried until it reports on. Only then does a later "off" count."""
+HISTORY_FILE = Path(CURRENT_FILE).with_name("devices.json")
 
 
 def run_takeover(directory: Path) -> NoReturn:
@@ -48,9 +54,13 @@ def run_takeover(directory: Path) -> NoReturn:
 
 
 class PeerDevices:
-    """Answers the requests to the fence devices of the other machine."""
+    """Answers the requests to the fence devices of the other machine.
 
-    def __init__(self) -> None:
+    Their histories are kept in a file until the next boot. Otherwise a restart would forget that a lost peer was on.
+    """
+
+    def __init__(self, history_file: Path = HISTORY_FILE) -> None:
+        self._history_file = history_file
         self._monitors: list[DeviceMonitor] = []
         self.handlers: Handlers = {
             MonitorDevices: self._monitor_devices,
@@ -61,20 +71,33 @@ class PeerDevices:
     def _monitor_devices(self, request: MonitorDevices) -> None:
         devices = [dump(device) for device in chain.from_iterable(request.levels)]
         if devices != [monitor.device for monitor in self._monitors]:
+            saved = self._load_histories()
             self._monitors = [DeviceMonitor(request.target, device) for device in devices]
+            for monitor in self._monitors:
+                monitor.history = saved.get(repr(monitor.device), monitor.history)
         for monitor in self._monitors:
-            # A later "off" counts only after an "on", so a peer that returns must be noticed soon.
-            monitor.query_if_due(RETURN_INTERVAL_S if monitor.has_missed_report() else MONITOR_INTERVAL_S)
+            if request.snapshot:
+                monitor.observe_heartbeat(request.snapshot)
+            monitor.note_alive(request.answered_s)
+            monitor.query_if_due(MONITOR_INTERVAL_S if monitor.history.has_been_on() else RETRY_INTERVAL_S)
+        with suppress(OSError):
+            replace_private(self._history_file, json.encode({repr(it.device): it.history for it in self._monitors}))
+
+    def _load_histories(self) -> dict[str, PowerHistory]:
+        with suppress(OSError, DecodeError):
+            return json.decode(self._history_file.read_bytes(), type=dict[str, PowerHistory])
+        return {}
 
     def _query_power(self, _: QueryPeerPower) -> frozenset[str]:
-        def query(device: FenceDevice) -> str:
-            with suppress(PowerError, OSError):
-                return query_status(device, now_s() + MONITOR_TIMEOUT_S)
-            return ""
+        def query(monitor: DeviceMonitor) -> str:
+            state = monitor.query()
+            # After any other "off", the member would be stopped again and again, for a power-off that cannot succeed.
+            is_credible = is_explicit(monitor.device) and monitor.history.has_been_on()
+            return state if state == "on" or is_credible else ""
 
         with ThreadPoolExecutor() as pool:
-            return frozenset(pool.map(query, [monitor.device for monitor in self._monitors])) - {""}
+            return frozenset(pool.map(query, self._monitors)) - {""}
 
     def _switch_off(self, request: SwitchOff) -> None:
-        recently_on = [monitor.device for monitor in self._monitors if monitor.is_recently_on()]
-        power_off(dump(request.levels), now_s() + request.timeout_s, recently_on)
+        were_on = [monitor.device for monitor in self._monitors if monitor.history.has_been_on()]
+        power_off(dump(request.levels), now_s() + request.timeout_s, were_on)

@@ -69,7 +69,7 @@ class Pair(SimulatedCluster):
 
     def use_outlets(self) -> None:
         """Use devices whose answer "already off" does not count."""
-        self.devices.device = self.devices.device._replace(is_bmc=False)
+        self.devices.device = self.devices.device._replace(is_off_credible=False)
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])

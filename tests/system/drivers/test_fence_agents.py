@@ -26,7 +26,7 @@ AGENT_SCRIPT = """
 echo "$action $name" >> "$log"
 case $action in off) eval "$off" ;; status) eval "$status" ;; *) exit 1 ;; esac
 """
-AGENT_PARAMETERS = ("off", "status", "log", "name", "password", "plug", "plug_separator")
+AGENT_PARAMETERS = ("off", "status", "log", "name", "password", "plug", "plug_separator", "power_timeout")
 STATUS_OFF, STATUS_ON = "echo Status: OFF; exit 2", "echo Status: ON; exit 0"
 HANG_SCRIPT = 'sleep 1000 & echo $! > "$log.child"; wait'
 OUTLET_ON, OUTLET_OFF = "1", "2"
@@ -38,6 +38,19 @@ case $0 in
 *walk) echo .1.3.6.1.2.1.1.2.0 .1.3.6.1.4.1.318.1.3.4.5 ;;
 *get) echo "$last $(cat "$(outlet "$last")")" ;;
 *set) object=$(echo "$*" | grep -o "[.]1[.]3[.0-9]*"); echo "$last" > "$(outlet "$object")" ;;
+esac
+"""
+SSH = """#!/bin/bash
+PATH=$(dirname "$0"):/usr/bin exec bash -c "${!#}" # the last argument is the command for the host
+"""
+VIRSH = """#!/bin/sh
+# The file `state` has the answer to `virsh domstate guest --reason`, and `next` the one after `virsh destroy`.
+cd "$(dirname "$0")"
+case $* in
+"destroy guest") cp next state ;;
+"domstate guest") sed 's/ (.*//' state ;;
+"domstate guest --reason") cat state ;;
+*) echo "error: failed to get domain" ;;
 esac
 """
 SBIN = Path("/usr/sbin")
@@ -103,7 +116,7 @@ def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str
 @pytest.mark.parametrize(
     ("agent", "plug", "status", "because"),
     [
-        ("fence_virsh", "a", STATUS_OFF, "nothing to switch off"),
+        ("fence_vmware_rest", "a", STATUS_OFF, "nothing to switch off"),
         ("fence_redfish", "a,b", STATUS_OFF, "nothing to switch off"),
         ("fence_redfish", "a", STATUS_ON, "the status is on"),
     ],
@@ -166,6 +179,12 @@ def test_levels_are_tried_in_order_until_one_works(log: Path) -> None:
 def test_hanging_level_leaves_time_for_the_next(log: Path) -> None:
     power_off([[device(log, HANG_SCRIPT)], [device(log, name="b")]], now_s() + 4.0)
     assert logged_calls(log) == ["off a", "off b", "status b"]
+
+
+def test_slow_level_gets_the_larger_share_of_the_time(log: Path) -> None:
+    slow = device(log, "sleep 3")
+    slow["parameters"]["power_timeout"] = "2400"
+    assert "(level 1)" in power_off([[slow], *[[device(log)]] * 19], now_s() + MAX_WAIT_S)
 
 
 def test_all_devices_of_a_level_are_off_before_their_status_is_queried(log: Path) -> None:
@@ -255,6 +274,39 @@ def test_every_plug_of_a_list_is_switched_off(tmp_path: Path) -> None:
     power_off([[pdu]], now_s() + MAX_WAIT_S)
     assert [outlet.read_text().strip() for outlet in outlets] == [OUTLET_OFF, OUTLET_OFF, OUTLET_ON]
     assert "nothing to switch off" in power_off_error([[pdu]])
+
+
+@needs("fence_virsh")
+@pytest.mark.parametrize(
+    ("before", "after", "outcome"),
+    [
+        ("running (booted)", "shut off (destroyed)", "switched it off"),
+        ("paused (user)", "shut off (destroyed)", "switched it off"),
+        ("shut off (crashed)", "", "found it off"),
+        ("shut off (shutdown)", "", "found it off"),
+        ("paused (migrating)", "shut off (migrated)", ""),
+        ("shut off (migrated)", "", ""),
+        ("shut off (saved)", "", ""),
+        ("shut off (unknown)", "", ""),
+        ("in shutdown (user)", "", ""),
+        ("pmsuspended (unknown)", "", ""),
+        ("bash: virsh: command not found", "", ""),
+    ],
+)
+def test_guest_is_off_only_if_libvirt_states_that_it_has_ended(
+    tmp_path: Path, before: str, after: str, outcome: str
+) -> None:
+    """fence_virsh itself reports off in all these cases."""
+    for name, text in {"ssh": SSH, "virsh": VIRSH, "state": f"{before}\n", "next": f"{after}\n"}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    ssh = str(tmp_path / "ssh")
+    guest = real_device("fence_virsh", ip="192.0.2.1", username="root", identity_file=ssh, ssh_path=ssh, port="guest")
+    if outcome:
+        assert power_off([[guest]], now_s() + MAX_WAIT_S, [guest]) == f"fence_virsh (level 1) {outcome}"
+    else:
+        with pytest.raises(PowerError, match="libvirt does not state that guest was shut down"):
+            power_off([[guest]], now_s() + MAX_WAIT_S, [guest])
 
 
 @pytest.fixture

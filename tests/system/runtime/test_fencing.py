@@ -6,6 +6,7 @@ import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ import pytest
 
 from hacore.core.documents.schema import SETTINGS, settings_of
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.runtime import crm_host
@@ -83,35 +85,44 @@ def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> 
         assert switches[node].commands == []
 
 
-@pytest.mark.parametrize("case", ["recently on", "never on", "long ago", "other address", "other node"])
-def test_already_off_counts_only_after_a_recent_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+@pytest.mark.parametrize(
+    "case", ["on", "on long ago", "never on", "alive long after", "alive while off", "other address", "other node"]
+)
+def test_already_off_counts_only_after_an_on_while_alive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
+) -> None:
     def set_power(state: str, code: int) -> None:
         script = f"test $action = off && echo Success: Already OFF && exit; echo Status: {state}; exit {code}"
         write_fence_agent(tmp_path / "fence_ipmilan", script, ["ip"])
 
-    def configure(revision: int, node: str, address: str) -> PowerOff:
-        levels = [[{"agent": "fence_ipmilan", "parameters": {"ip": address}}]]
-        settings = Document({"fencing": {node: levels, "node9": "invalid"}}, revision)
-        workers.monitor_devices("node1", Snapshot({SETTINGS: settings}, revision))
+    def observe(node: str = "node2", address: str = "a", *, is_alive: bool = False) -> PowerOff:
+        revision, levels = next(revisions), [[{"agent": "fence_ipmilan", "parameters": {"ip": address}}]]
+        documents[SETTINGS] = Document({"fencing": {node: levels, "node9": "invalid"}}, revision)
+        if is_alive:
+            documents[heartbeat_key(node)] = Document({}, revision)
+        workers.monitor_devices("node1", Snapshot(dict(documents), revision))
         for thread in threading.enumerate():
             if thread.name == f"monitor {node}":
                 thread.join()
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    wake = threading.Event()
+    wake, revisions, documents = threading.Event(), count(1), dict[str, Document]()
     workers = crm_host.FencingWorkers(wake)
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
-    configure(1, "node2", "a")
+    for _ in range(2):
+        observe(is_alive=True)
     set_power("OFF", 2)
-    if case == "long ago":
-        monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + crm_host.MAX_ON_AGE_S)
-    workers.power_off(
-        configure(2, "node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
-    )
+    if "long" in case:
+        monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + 3600)
+    if case == "alive while off":
+        monkeypatch.setattr(crm_host, "MONITOR_INTERVAL_S", 0.0)
+    for _ in range(3):
+        observe(is_alive="alive" in case)
+    workers.power_off(observe("node3" if case == "other node" else "node2", "b" if case == "other address" else "a"))
     wake.wait()
     (outcome,) = workers.collect_outcomes(CollectPowerOutcomes())
-    assert outcome.off if case == "recently on" else "nothing to switch off" in outcome.reason
+    assert outcome.off if case.startswith("on") else "nothing to switch off" in outcome.reason
 
 
 @pytest.mark.timed

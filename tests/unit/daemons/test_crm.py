@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.core.daemons.crm import EXPIRY_DELAY_S, POWER_OFF_TIMEOUT_S, Crm
+from hacore.core.daemons.crm import EXPIRY_DELAY_S, Crm
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import (
@@ -460,7 +460,7 @@ def test_failed_power_off_is_repeated_after_a_pause(fencing: CrmBench) -> None:
     assert [fencing.observe(at_s).power_off_requested for at_s in (289.5, 290)] == [{"n2"}, set()]
 
 
-@pytest.mark.parametrize(("at_s", "until_s"), [(129.5, 130), (130, 130 + POWER_OFF_TIMEOUT_S)])
+@pytest.mark.parametrize(("at_s", "until_s"), [(129.5, 130), (130, 190)])
 def test_power_off_may_last_until_the_lock_expires(fencing: CrmBench, at_s: float, until_s: float) -> None:
     fencing.perform(table.CHOOSE_NODE_TO_POWER_OFF)
     fencing.observe(at_s)

@@ -1,14 +1,93 @@
 """Which answers of fence devices show that a node has lost its power."""
 
-from itertools import product
+from typing import Any
 
-from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
+import pytest
+
+from hacore.core.evidence.reset import (
+    MAX_ON_AGE_S,
+    Device,
+    PowerHistory,
+    covers_crash,
+    explain_doubtful_switch,
+    explain_remaining_power,
+    explain_uncovered_crash,
+    find_power_off_limit_s,
+    find_switch_time_s,
+)
 
 
-def test_device_that_was_off_counts_only_as_a_bmc_that_was_recently_on() -> None:
-    devices = [Device("fence_x", *values) for values in product((False, True), (False, True), (1, 2))]
-    assert not any(explain_doubtful_switch(device, was_off=False) for device in devices)
-    assert [it for it in devices if not explain_doubtful_switch(it, was_off=True)] == [Device("fence_x", True, True, 1)]
+def device(agent: str, **parameters: object) -> dict[str, Any]:
+    return {"agent": f"fence_{agent}", "parameters": parameters}
+
+
+@pytest.mark.parametrize("is_credible", [False, True])
+def test_device_that_was_off_counts_only_if_that_is_credible(is_credible: bool) -> None:
+    assert not explain_doubtful_switch(Device("fence_x", is_credible), was_off=False)
+    assert bool(explain_doubtful_switch(Device("fence_x", is_credible), was_off=True)) != is_credible
+
+
+@pytest.mark.parametrize(
+    ("reports", "alive_s", "counts"),
+    [
+        ({}, 0, False),
+        ({10: "off"}, 5, False),
+        ({0.5: "on"}, 0, True),
+        ({10: "on", 1e6: "off"}, 50, True),
+        ({10: "on"}, 10 + MAX_ON_AGE_S, True),
+        ({10: "on"}, 10.5 + MAX_ON_AGE_S, False),
+        ({10: "on", 20: "off"}, 21, True),  # the node was alive until the query ended
+        ({10: "on", 20: "off", 40: "off"}, 21.5, False),
+        ({10: "on", 20: "off", 30: "on"}, 40, True),
+        ({10: "on", 20: "off", 30: "on", 50: "off"}, 40, True),
+    ],
+)
+def test_device_must_have_reported_on_when_its_node_was_last_alive(
+    reports: dict[float, str], alive_s: float, counts: bool
+) -> None:
+    history = PowerHistory(alive_s=alive_s)
+    for began_s, state in reports.items():
+        history = history.add_report(state, began_s, began_s + 1)
+    assert history.has_been_on() == counts
+
+
+@pytest.mark.parametrize(
+    ("levels", "is_covered"),
+    [
+        ([[{"agent": "fence_ipmilan"}]], True),
+        ([[device("virsh", plug="beta")]], True),
+        ([[device("virsh", plug="a,b")]], False),
+        ([[device("virsh", port="a;b", plug_separator=";")]], False),
+        ([[device("vmware_rest")]], False),
+        ([[device("apc")], [device("redfish")]], True),
+        ([[device("apc"), device("redfish")]], False),
+    ],
+)
+def test_crash_is_covered_by_a_level_of_explicit_devices(levels: list[list[dict[str, Any]]], is_covered: bool) -> None:
+    assert covers_crash(levels) == is_covered
+    assert ("cover no crash" in explain_uncovered_crash("beta", levels)) != is_covered
+
+
+def test_node_without_devices_has_another_warning() -> None:
+    assert (covers_crash([]), explain_uncovered_crash("beta", [])) == (False, "")
+
+
+@pytest.mark.parametrize(
+    ("levels", "switch_s", "limit_s"),
+    [
+        ([], 0, 0),
+        ([[{"agent": "fence_ipmilan"}]], 25, 60),
+        ([[device("vmware_rest", power_timeout="240", ipport="443")]], 245, 280),
+        ([[device("azure_arm")]], 155, 190),
+        ([[device("apc", delay="1", login_timeout="2", power_wait="4", power_timeout="8")]], 15, 50),
+        ([[device("apc", power_timeout="0", delay={"file": "/delay"})]], 25, 60),
+        ([[device("apc", plug="1,2"), device("apc")], [device("ipmilan")]], 75, 145),
+    ],
+)
+def test_times_follow_the_timeouts_of_the_agents(
+    levels: list[list[dict[str, Any]]], switch_s: float, limit_s: float
+) -> None:
+    assert (find_switch_time_s(levels), find_power_off_limit_s(levels)) == (switch_s, limit_s)
 
 
 def test_all_devices_of_a_level_must_report_off() -> None:
