@@ -22,6 +22,7 @@ from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameter
 from hacore.admin.api.service_options import changed_start_settings
 from hacore.admin.api.store_access import StoreConnection, describe_service
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
+from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.fence_devices import identify_target
 from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.node_reports import describe_doubtful_start
@@ -234,6 +235,8 @@ class ChangeChecks:
         for node, device in _list_new_devices(revision):
             with self._locate("fence_devices", node):
                 self._check_device(node, device, new.settings)
+        if new.settings.fencing != old.settings.fencing:
+            yield from check_crash_coverage(revision.result)
         # corosync's timeouts grow with each node.
         if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
             with self._locate("settings", "timing"):

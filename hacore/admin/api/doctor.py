@@ -16,6 +16,7 @@ from hacore.admin.api.store_access import connect_store
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
+from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
@@ -85,6 +86,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         yield from _check_peers(directory, None)
         return
     yield from select_warnings(_add_own_prerequisites(directory, node, view) if node else view)
+    yield from check_crash_coverage(view.snapshot)
     yield from store_checks.check_endpoints(directory, view.etcd)
     yield from store_checks.check_document_sizes(directory, view.unchecked)
     if not view.invalid_timing:

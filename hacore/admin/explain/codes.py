@@ -92,7 +92,7 @@ class WarningCode(StrEnum):
     AUTHORITY_SINGLE_COPY = auto(), Subject.NODE, Severity.WARNING
     """No other node reports a copy of the certificate authority."""
     PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE, Severity.WARNING
-    """The node of a pair has no fence device, so the other node cannot take over by itself."""
+    """The node of a pair has no fence device, or [none that covers a crash](fencing.md#a-node-that-is-off-already)."""
     CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
     """The certificate of an etcd member, or of this machine, expires within 60 days."""
     RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING

@@ -19,8 +19,10 @@ from hacore.core.documents.node_reports import (
     describe_hang,
 )
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import format_memory, settings_of
+from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, settings_of
+from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
+from hacore.core.protocol.requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
@@ -117,6 +119,15 @@ def _check_pair(view: ClusterView, name: str) -> Iterator[Condition]:
     if view.is_pair and view.nodes[name].member and not settings_of(view.snapshot).fencing.get(name):
         problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
         yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore fencing add --help`")
+
+
+def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
+    """Check the devices of a pair. This is not part of the status, because many hypervisors have no better agent."""
+    fencing = settings_of(snapshot).fencing if snapshot[PAIR_KEY].value else {}
+    for name, levels in sorted(fencing.items()):
+        if problem := explain_uncovered_crash(name, dump(levels)):
+            remedy = "add a witness, or use an agent that covers a crash; see docs/fencing.md"
+            yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, remedy)
 
 
 def check_leases(view: ClusterView) -> Iterator[Condition]:

@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from hacore.admin.importing.cib_document import Cib, CibElement, UntranslatableError, match_pattern
 from hacore.admin.importing.cib_resources import Primitive
-from hacore.core.documents.schema import FenceDevice
+from hacore.core.documents.schema import PAIR_SIZE, FenceDevice
 from hacore.core.errors import InvalidInputError
-from hacore.core.evidence.reset import BMC_AGENTS
+from hacore.core.evidence.reset import BMC_AGENTS, explain_uncovered_crash
 from hacore.core.protocol.requests import JSON
 from hacore.linux.clock import now_s
 from hacore.node import fence_agents
@@ -55,6 +55,10 @@ def translate_fencing(cib: Cib, primitives: list[Primitive]) -> None:
             tables += ({"level": number, **table} for table in distinct.values())
         if tables:
             cib.result.fence_devices[name] = tables
+        problem = explain_uncovered_crash(name, [[devices[node][id_] for id_ in ids] for ids in levels])
+        if problem and len(cib.nodes) == PAIR_SIZE:
+            text = f"without a witness, {problem}"
+            cib.result.differ(cib.configuration.origin, ("fence_devices", name), "two-nodes", text)
 
 
 def _list_devices(level: CibElement) -> list[str]:

@@ -15,7 +15,7 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import Subject, WarningCode
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
-from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.node_lifecycle import Registration
 from hacore.core.protocol.requests import Snapshot, Unavailable
@@ -256,6 +256,12 @@ def test_doctor_shows_all_warnings_of_status(host: HealthyHost) -> None:
 def make_pair(host: HealthyHost, takeover: str = "inactive") -> None:
     host.write(INSECURE_ETCD.format(accepted="", login="pair = true"))
     host.program_outputs.update(takeover=takeover)
+
+
+def test_pair_is_warned_if_its_devices_cover_no_crash(host: HealthyHost) -> None:
+    """`create` and `join` end with the doctor's warnings."""
+    host.cluster.put(PAIR_KEY, True)
+    assert "cover no crash" in host.run_doctor().stdout
 
 
 def test_pair_without_a_store_is_referred_to_its_takeover(host: HealthyHost) -> None:

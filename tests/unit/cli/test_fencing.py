@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, STATUS
+from hacore.core.documents.schema import PAIR_KEY, SETTINGS, STATUS
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.fence_agent import write_fence_agent
@@ -64,6 +64,15 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     cluster.run_ok("fencing", "remove", "node1")
     cluster.run_ok("fencing", "remove", "node2", "--level", "1")
     assert cluster.value(SETTINGS) == {"shutdown_policy": "freeze"}
+
+
+def test_pair_is_warned_until_a_device_covers_a_crash(cluster: FakeCluster, agents: Path) -> None:
+    warning = "the fence devices of node1 cover no crash"
+    write_fence_agent(agents / "fence_redfish", "exit 1", ["ip"])
+    assert warning not in cluster.run("fencing", "add", "node1", *BMC).output
+    cluster.put(PAIR_KEY, True)
+    assert warning in cluster.run("fencing", "add", "node1", *PDU).output
+    assert warning not in cluster.run("fencing", "add", "node1", "fence_redfish", "--set", "ip=10.0.0.12").output
 
 
 @pytest.mark.parametrize("node", ["node1", "node2"])

@@ -357,6 +357,15 @@ def test_a_level_needs_all_its_devices() -> None:
     assert described == [(1, "n1-bmc", None), (2, "a", "1,2"), (2, "b", "1,2")]
 
 
+@pytest.mark.parametrize(("agent", "nodes", "count"), [("vmware_rest", 2, 2), ("vmware_rest", 3, 0), ("virsh", 2, 0)])
+def test_pair_of_guests_differs_if_its_agent_covers_no_crash(agent: str, nodes: int, count: int) -> None:
+    login = {"ip": "192.0.2.1", "username": "fencer", "password": "example"}
+    device = primitive("F", f"stonith:fence_{agent}", pcmk_host_map="n1:guest1;n2:guest2", **login)
+    result = translate(make_cib(device, nodes=nodes))
+    assert list(result.fence_devices) == ["n1", "n2"]
+    assert len([remark for remark in result.remarks if "cover no crash" in remark.text]) == count
+
+
 def test_levels_with_a_pattern_apply_only_to_nodes_without_their_own() -> None:
     devices = bmc("n1") + primitive("pdu", "stonith:fence_pdu", pcmk_host_map="n1:1;n2:2")
     levels = [xml("fencing-level", target="n1", index=1, devices="bmc-n1")]
