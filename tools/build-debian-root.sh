@@ -14,7 +14,7 @@ downloads="" # packages that apt can later install without a network
 agents=""    # the same, without their recommended packages
 case ${1:-} in
 debian12 | debian13)
-    agents=fence-agents-ipmilan
+    agents="fence-agents-ipmilan fence-agents-redfish fence-agents-virsh"
     [ "$1" = debian13 ] || suite=bookworm agents=fence-agents
     packages="systemd systemd-sysv dbus iproute2 procps kmod openssh-server curl man-db bash-completion needrestart"
     downloads="etcd-server etcd-client python3 python3-venv nftables" ;;

@@ -6,8 +6,8 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from hacore.linux import procfs
@@ -48,8 +48,7 @@ class Machine:
         self.shared.mkdir(parents=True, exist_ok=True)
         disk = path / name / "disk"
         disk.mkdir(parents=True)
-        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
-        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
+        self._mount_disk(disk)
         for part in ("upper", "work", "root"):
             (disk / part).mkdir()
         self.watchdog = self._cleanup.enter_context(watchdog_machine(path / name / "hardware"))
@@ -60,6 +59,10 @@ class Machine:
             "".join(f"{key}={shlex.quote(str(value))}\n" for key, value in variables.items()) + BOOT_SCRIPT
         )
         self._start("multi-user.target")
+
+    def _mount_disk(self, disk: Path) -> None:
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
+        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
 
     def boot(self, target: str = "multi-user.target") -> None:
         """Power the machine on again, and wait for the target. The default one waits for a quorum of etcd."""
@@ -123,6 +126,44 @@ class Machine:
     def close(self) -> None:
         self._systemd.close()
         self._cleanup.close()
+
+
+class StallingMachine(Machine):
+    """A machine whose disk can stall. For that, it has ext4 on a loop device."""
+
+    def _mount_disk(self, disk: Path) -> None:
+        super()._mount_disk(disk)
+        self._disk, self._stall = disk, ExitStack()
+        script = "truncate -s 2G $0/image; mkfs.ext4 -q -O ^has_journal $0/image; mount -o loop,noatime $0/image $0"
+        subprocess.run(["sh", "-ec", script, disk], check=True)
+        self._cleanup.callback(lambda: subprocess.run(["umount", "--lazy", disk], check=True))
+
+    def stall_disk(self) -> None:
+        """Let all writes hang, until the machine loses its power or boots."""
+        self._stall.enter_context(freeze_file_system(self._disk))
+
+    def boot(self, target: str = "multi-user.target") -> None:
+        self._stall.close()
+        super().boot(target)
+
+    def power_off(self) -> None:
+        self._stall.close()  # a process that waits for the disk cannot be killed
+        super().power_off()
+
+    def close(self) -> None:
+        self._stall.close()
+        super().close()
+
+
+@contextmanager
+def freeze_file_system(point: Path) -> Iterator[None]:
+    """Let all writes hang. Another process thaws the disk when its input ends, so also if this one is killed."""
+    script = 'fsfreeze --freeze "$0" && echo frozen && read -r _; fsfreeze --unfreeze "$0"'
+    command = ["sh", "-c", f"trap '' PIPE TERM; {script}", str(point)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as guard:
+        assert guard.stdout
+        assert guard.stdout.readline()
+        yield
 
 
 class HostMachine(Machine):

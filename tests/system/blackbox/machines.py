@@ -11,6 +11,7 @@ from pathlib import Path
 
 from hacore.linux.procfs import descendants, read_file, read_process
 from tests.support.clusters.namespace_cluster import NamespaceCluster
+from tests.support.machine import freeze_file_system
 from tests.support.needs import needs
 from tests.support.process_limit import forbid_new_processes
 from tests.system.blackbox.programs import SCRIPTS, install_programs
@@ -100,15 +101,8 @@ class LabMachines(NamespaceCluster):
         assert self.home(node).is_mount(), "this fault would hit the host's disk; call add_disk first"
         return self.home(node)
 
-    @contextmanager
-    def freeze_disk(self, node: str) -> Iterator[None]:
-        """Let all writes hang. Another process thaws the disk when its input ends, so also if this one is killed."""
-        script = 'fsfreeze --freeze "$0" && echo frozen && read -r _; fsfreeze --unfreeze "$0"'
-        command = ["sh", "-c", f"trap '' PIPE TERM; {script}", str(self._get_disk(node))]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as guard:
-            assert guard.stdout
-            assert guard.stdout.readline()
-            yield
+    def freeze_disk(self, node: str) -> AbstractContextManager[None]:
+        return freeze_file_system(self._get_disk(node))
 
     @contextmanager
     def fill_disk(self, node: str) -> Iterator[None]:

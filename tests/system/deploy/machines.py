@@ -102,6 +102,7 @@ class DeployedCluster(SystemdCluster[Machine]):
 
     roots: Mapping[int, Path] = ROOTS
     prepare = PREPARE
+    machine_class = Machine
 
     def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
         super().__init__(cleanup, NAMES)
@@ -116,7 +117,7 @@ class DeployedCluster(SystemdCluster[Machine]):
 
     def add_empty_machine(self, name: str) -> None:
         create = partial(
-            Machine,
+            self.machine_class,
             root=self._root,
             prepare=self.prepare,
             checkout=self.checkout,

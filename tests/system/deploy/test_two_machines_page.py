@@ -1,118 +1,27 @@
 """Types docs/howto/two-machines.md, and injects its faults HACORE_TEST_ROUNDS times. With -s, it prints the times."""
 
-import os
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
+from contextlib import ExitStack
 from pathlib import Path
-from statistics import median
 from unittest.mock import patch
 
 import pytest
 
-from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
+from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.support.waiting import wait_for, wait_until
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
-    HOWTO,
-    MAX_WAIT_S,
     NAMES,
     PAGE,
     DeployedCluster,
     read_blocks,
     read_steps,
 )
+from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
-
-GUIDE = HOWTO / "two-machines.md"
-ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "1"))
-PEERS = {"alpha": "beta", "beta": "alpha"}
-SERVICE = """
-exec 9> /srv/shared/$1.lock
-flock -n 9 || touch /srv/shared/twice
-hostname >> /srv/shared/$1.starts
-exec sleep infinity
-"""
-"""The lock is one of the shared kernel, so it shows a second copy without the help of hacore."""
-
-
-class Site:
-    """Machines with a service each, which has the name of its machine."""
-
-    def __init__(self, cluster: DeployedCluster) -> None:
-        self.cluster = cluster
-        self.switches = {name: PowerSwitch(partial(self.power_off, name), partial(self.is_on, name)) for name in PEERS}
-        self.failovers_s: dict[str, list[float]] = {}
-
-    def add_services(self) -> None:
-        (self.cluster.shared / "service").write_text(SERVICE)
-        for name in PEERS:
-            command = f"exec sh /srv/shared/service {name}"
-            self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --wait 120")
-        wait_until(lambda: all((self.cluster.shared / f"{name}.starts").exists() for name in PEERS))
-
-    def list_starts(self, service: str) -> list[str]:
-        return (self.cluster.shared / f"{service}.starts").read_text().split()
-
-    def is_on(self, name: str) -> bool:
-        return self.cluster.machines[name].is_on()
-
-    def power_off(self, name: str) -> None:
-        self.cluster.net.unplug(NAMES.index(name))  # otherwise the shared kernel would still refuse connections
-        self.cluster.machines[name].power_off()
-
-    def break_bmc(self, name: str) -> None:
-        self.cluster.net.drop_datagrams(NAMES.index(PEERS[name]), self.switches[name].port)
-
-    def wait_for_message(self, name: str, text: str) -> None:
-        show = "systemctl show hacore-takeover --property StatusText"
-        self.cluster.run_ok(name, f"timeout 120 sh -c 'until {show} | grep \"{text}\"; do sleep 1; done'")
-
-    @contextmanager
-    def expect_failover(self, lost: str, label: str = "") -> Iterator[None]:
-        """Check that the fault moves the service of ``lost``, and leaves the other alone until all is repaired."""
-        own_starts, began_s = self.list_starts(PEERS[lost]), time.monotonic()
-        yield
-        wait_for("the failover", lambda: self.list_starts(lost)[-1] != lost, MAX_WAIT_S)
-        if label:
-            self.failovers_s.setdefault(label, []).append(time.monotonic() - began_s)
-        assert not self.is_on(lost)
-        self.repair()
-        assert self.list_starts(PEERS[lost]) == own_starts
-
-    @contextmanager
-    def expect_restarts(self) -> Iterator[None]:
-        before = {name: self.list_starts(name) for name in PEERS}
-        yield
-        wait_for("both services", lambda: all(self.list_starts(name) != before[name] for name in PEERS), MAX_WAIT_S)
-        self.repair()
-
-    def switch_on(self) -> None:
-        self.cluster.net.heal()
-        for machine in self.cluster.machines.values():
-            if not machine.is_on():
-                machine.boot("basic.target")
-
-    def repair(self) -> None:
-        """Plug in and switch on everything, wait for the rejoin, and move the services back."""
-        cluster = self.cluster
-        self.switch_on()
-        for name in PEERS:
-            if len(cluster.machines) == len(PEERS):
-                self.wait_for_message(name, "the store works")
-            if self.list_starts(name)[-1] != name:
-                online = f"until hacore status | grep -E '{name} +online'; do sleep 1; done"
-                cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore relocate proc:{name} {name} --wait 120')
-            wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"), MAX_WAIT_S)
-        assert not (cluster.shared / "twice").exists()
-
-    def print_times(self) -> None:
-        for label, times_s in self.failovers_s.items():
-            print(f"\n{label}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}")
 
 
 @pytest.fixture(scope="module", params=[(13, ""), (12, ""), (13, ETCD)], ids=["debian13", "debian12", "newest_etcd"])
@@ -207,7 +116,7 @@ def test_orderly_poweroff(pair: Site) -> None:
 
 def test_three_nodes_for_comparison(cluster: DeployedCluster) -> None:
     cluster.follow(iter(read_steps(PAGE)), "The result")
-    site = Site(cluster)
+    site = Site(cluster, is_pair=False)
     site.add_services()
     for number in range(ROUNDS):
         lost = NAMES[number % len(PEERS)]

@@ -1,0 +1,105 @@
+"""The pair of docs/howto/two-machines.md, with a service on each machine, and the faults that it must survive."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from statistics import median
+
+from tests.support.bmc import PowerSwitch
+from tests.support.waiting import wait_for, wait_until
+from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster
+
+GUIDE = HOWTO / "two-machines.md"
+ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "1"))
+MAX_FAILOVER_S = 300.0
+PEERS = {"alpha": "beta", "beta": "alpha"}
+SERVICE = """
+exec 9> /srv/shared/$1.lock
+flock -n 9 || touch /srv/shared/twice
+hostname >> /srv/shared/$1.starts
+exec sleep infinity
+"""
+"""The lock is one of the shared kernel, so it shows a second copy without the help of hacore."""
+
+
+class Site:
+    """Machines with a service each, which has the name of its machine."""
+
+    def __init__(self, cluster: DeployedCluster, *, is_pair: bool = True) -> None:
+        self.cluster, self.is_pair = cluster, is_pair
+        self.in_firmware: set[str] = set()
+        """The machines that have power, but have not booted."""
+        self.switches = {name: PowerSwitch(partial(self.power_off, name), partial(self.is_on, name)) for name in PEERS}
+        self.failovers_s: dict[str, list[float]] = {}
+
+    def add_services(self) -> None:
+        (self.cluster.shared / "service").write_text(SERVICE)
+        for name in PEERS:
+            command = f"exec sh /srv/shared/service {name}"
+            self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --wait 120")
+        wait_until(lambda: all((self.cluster.shared / f"{name}.starts").exists() for name in PEERS))
+
+    def list_starts(self, service: str) -> list[str]:
+        return (self.cluster.shared / f"{service}.starts").read_text().split()
+
+    def is_on(self, name: str) -> bool:
+        return name in self.in_firmware or self.cluster.machines[name].is_on()
+
+    def power_off(self, name: str) -> None:
+        self.cluster.net.unplug(NAMES.index(name))  # otherwise the shared kernel would still refuse connections
+        self.cluster.machines[name].power_off()
+        self.in_firmware.discard(name)
+
+    def break_bmc(self, name: str) -> None:
+        self.cluster.net.drop_datagrams(NAMES.index(PEERS[name]), self.switches[name].port)
+
+    def wait_for_message(self, name: str, text: str) -> None:
+        show = "systemctl show hacore-takeover --property StatusText"
+        self.cluster.run_ok(name, f"timeout 120 sh -c 'until {show} | grep \"{text}\"; do sleep 1; done'")
+
+    @contextmanager
+    def expect_failover(self, lost: str, label: str = "") -> Iterator[None]:
+        """Check that the fault moves the service of ``lost``, and leaves the other alone until all is repaired."""
+        own_starts, began_s = self.list_starts(PEERS[lost]), time.monotonic()
+        yield
+        wait_for("the failover", lambda: self.list_starts(lost)[-1] != lost, MAX_FAILOVER_S)
+        if label:
+            self.failovers_s.setdefault(label, []).append(time.monotonic() - began_s)
+        assert not self.is_on(lost)
+        self.repair()
+        assert self.list_starts(PEERS[lost]) == own_starts
+
+    @contextmanager
+    def expect_restarts(self) -> Iterator[None]:
+        before = {name: self.list_starts(name) for name in PEERS}
+        yield
+        wait_for("both services", lambda: all(self.list_starts(name) != before[name] for name in PEERS), MAX_WAIT_S)
+        self.repair()
+
+    def switch_on(self) -> None:
+        self.cluster.net.heal()
+        for machine in self.cluster.machines.values():
+            if not machine.is_on():
+                machine.boot("basic.target")
+        self.in_firmware.clear()
+
+    def repair(self) -> None:
+        """Plug in and switch on everything, wait for the rejoin, and move the services back."""
+        cluster = self.cluster
+        self.switch_on()
+        for name in PEERS:
+            if self.is_pair:
+                self.wait_for_message(name, "the store works")
+            if self.list_starts(name)[-1] != name:
+                online = f"until hacore status | grep -E '{name} +online'; do sleep 1; done"
+                cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore relocate proc:{name} {name} --wait 120')
+            wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"), MAX_WAIT_S)
+        assert not (cluster.shared / "twice").exists()
+
+    def print_times(self) -> None:
+        for label, times_s in self.failovers_s.items():
+            print(f"\n{label}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}")

@@ -1,0 +1,162 @@
+"""Pairs with three kinds of fence devices, each with five faults, HACORE_TEST_ROUNDS times and with the default timing.
+
+No service may run twice, and one machine must stay on. The agents are real; the BMCs and virsh are emulated.
+"""
+
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from hacore.core.protocol.durations import Timing
+from tests.support.bmc import PASSWORD, serve_bmcs
+from tests.support.machine import StallingMachine
+from tests.support.needs import needs
+from tests.support.redfish import SYSTEMS_URI, serve_redfish
+from tests.system.deploy.machines import DEPLOY_MARKS, NAMES, DeployedCluster, read_steps
+from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site
+
+pytestmark = [
+    *DEPLOY_MARKS,
+    needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", python="pyghmi"),
+    pytest.mark.usefixtures("victim"),
+]
+
+REDFISH_LAG_S = 11.0
+"""From the command to the loss of power: the longest delay of OpenStack's emulator, sushy-tools."""
+OUTAGE_S = 60.0
+AFTERMATH_S = 30.0
+"""For how long a pair is watched after it should have acted: longer than a query of a device may hang."""
+LOGIN = 'username = "admin", password.file = "/etc/hacore/bmc-password"'
+VIRSH = """#!/bin/sh
+system() {{ curl --silent --insecure "$@"; }}
+case $1 in
+destroy) system --data '{{"ResetType": "ForceOff"}}' {url}/$2 && exit ;;
+domstate) answer=$(system {url}/$2) ;;
+esac
+case $answer in
+*'"On"'*) echo "running${{3:+ (booted)}}" ;;
+*'"Off"'*) echo "shut off${{3:+ (crashed)}}" ;;
+*) echo "error: failed to get domain '$2'" ;;
+esac
+"""
+
+
+class StallingCluster(DeployedCluster):
+    machine_class = StallingMachine
+
+
+def attach_ipmi(site: Site, cleanup: ExitStack) -> dict[str, str]:
+    cleanup.enter_context(serve_bmcs(*site.switches.values()))
+    common = f'ip = "{site.cluster.net.outside}", {LOGIN}, lanplus = "1", cipher = "3"'
+    return {name: f'{common}, ipport = "{switch.port}"' for name, switch in site.switches.items()}
+
+
+def attach_redfish(site: Site, cleanup: ExitStack) -> dict[str, str]:
+    address = site.cluster.net.outside
+    port = cleanup.enter_context(serve_redfish(site.switches, address, site.cluster.shared, REDFISH_LAG_S))
+    common = f'ip = "{address}", ipport = "{port}", ssl_insecure = "1", {LOGIN}'
+    return {name: f'{common}, systems_uri = "{SYSTEMS_URI}/{name}"' for name in PEERS}
+
+
+def attach_hypervisor(site: Site, cleanup: ExitStack) -> dict[str, str]:
+    """Add gamma as the host of both guests. Its virsh reaches their power through Redfish."""
+    cluster, address = site.cluster, site.cluster.net.outside
+    port = cleanup.enter_context(serve_redfish(site.switches, address, cluster.shared, 0.0))
+    cluster.add_empty_machine("gamma")
+    cluster.machines["gamma"].write("/usr/bin/virsh", VIRSH.format(url=f"https://{address}:{port}{SYSTEMS_URI}"))
+    cluster.run_ok("gamma", "chmod +x /usr/bin/virsh")
+    common = 'ip = "gamma", username = "root", identity_file = "/root/.ssh/id_ed25519"'
+    return {name: f'{common}, plug = "{name}"' for name in PEERS}
+
+
+DEVICES: dict[str, Callable[[Site, ExitStack], dict[str, str]]] = {
+    "ipmilan": attach_ipmi,
+    "redfish": attach_redfish,
+    "virsh": attach_hypervisor,
+}
+"""By agent: starts the devices, and returns the parameters for each machine."""
+
+
+@pytest.fixture(scope="module", params=DEVICES)
+def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[Site]:
+    with ExitStack() as cleanup:
+        site = Site(StallingCluster(tmp_path_factory.mktemp("pair"), cleanup, package, 13, len(PEERS)))
+        parameters = iter(DEVICES[request.param](site, cleanup).values())
+        for title, (block,) in read_steps(GUIDE):
+            script = re.sub(r"parameters = .*", lambda _: f"parameters = {{ {next(parameters)} }}", block)
+            site.cluster.run_section(title, [script.replace("ipmilan", request.param).replace("change-me", PASSWORD)])
+        site.add_services()
+        yield site
+        site.print_times()
+
+
+@pytest.fixture
+def pair(site: Site) -> Iterator[Site]:
+    """A healthy pair, even if the previous test has failed."""
+    site.repair()
+    for switch in site.switches.values():
+        switch.commands.clear()
+    yield site
+    print(site.cluster.describe())
+
+
+@pytest.fixture(params=range(ROUNDS))
+def victim(request: pytest.FixtureRequest) -> str:
+    """The machine that a fault hits, which alternates between the rounds."""
+    round_number: int = request.param
+    return NAMES[round_number % len(PEERS)]
+
+
+def list_switched(pair: Site) -> list[str]:
+    """Return the machines whose device has got the command to switch off."""
+    return [name for name, switch in pair.switches.items() if switch.commands]
+
+
+def test_power_loss(pair: Site, victim: str) -> None:
+    with pair.expect_failover(victim, "power loss"):
+        pair.power_off(victim)
+    assert list_switched(pair) == []
+
+
+def test_cut_link(pair: Site) -> None:
+    with pair.expect_failover("beta", "cut link"):
+        pair.cluster.net.isolate(0)
+    assert list_switched(pair) == ["beta"]
+
+
+def test_switch_outage(pair: Site) -> None:
+    """Neither machine has a carrier, so neither reaches its peer or a device."""
+    starts = {name: pair.list_starts(name) for name in PEERS}
+    for name in PEERS:
+        pair.cluster.net.unplug(NAMES.index(name))
+    time.sleep(OUTAGE_S)
+    pair.cluster.net.heal()
+    time.sleep(AFTERMATH_S)
+    assert list_switched(pair) == []
+    pair.repair()
+    assert {name: pair.list_starts(name) for name in PEERS} == starts
+
+
+def test_stalled_disk(pair: Site, victim: str) -> None:
+    machine = pair.cluster.machines[victim]
+    assert isinstance(machine, StallingMachine)
+    with pair.expect_failover(victim, "stalled disk"):
+        machine.stall_disk()
+    assert PEERS[victim] not in list_switched(pair)
+
+
+def test_slow_reboot(pair: Site, victim: str) -> None:
+    """The machine stays in its firmware for longer than reboot_s, as during an update of the firmware."""
+    starts = pair.list_starts(PEERS[victim])
+    pair.in_firmware.add(victim)
+    pair.cluster.take_down(victim, "systemctl reboot")
+    pair.cluster.net.unplug(NAMES.index(victim))
+    time.sleep(Timing().reboot_s + AFTERMATH_S)
+    assert list_switched(pair) == []
+    pair.cluster.run_ok(PEERS[victim], f"hacore set proc:{PEERS[victim]} --comment 'during the reboot of {victim}'")
+    pair.repair()
+    assert pair.list_starts(PEERS[victim]) == starts
