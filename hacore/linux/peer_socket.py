@@ -41,6 +41,8 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a ``pong``: the nodes whose leases the sender is extending."""
     wants_round: bool = False
     """In a ``ping``: the CRM should begin its next round now."""
+    failing_s: float = 0.0
+    """In a ``pong`` from a machine of a pair: how long ago its etcd member and its disk last worked."""
 
 
 class PeerKeys(NamedTuple):

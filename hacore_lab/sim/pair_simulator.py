@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from hacore.core.daemons.takeover import (
+    AskPeerAgain,
     ObservePair,
     PairObservation,
     PairSettings,
@@ -77,6 +78,7 @@ class PairSimulator(Simulator):
         self._tables = options.get("tables")
         self.required_settings = {"fencing": fencing_setting(self.nodes)}
         self.handler.add_handlers({ObservePair: self._observe, QueryPeerPower: self._query, TakeoverStep: self._step})
+        self.handler.add_handlers({AskPeerAgain: self._ping})
 
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
         self.write(PAIR_KEY, {"nodes": list(self.nodes)})
@@ -173,20 +175,23 @@ class PairSimulator(Simulator):
 
     def _observe(self, process: SimProcess, _: ObservePair) -> object:
         node, machine = process.node, self.machines[process.node.name]
-        crm = self._peers[machine].node.daemons.get("crm")
         has_answers = not (node.store_fails or node.store_refuses or node.loses_answers)
         seen = PairObservation(
             has_decision=machine.has_decision,
             is_held=machine.is_held,
             member_confirms=has_answers and self._can_confirm(machine),
-            member_runs=machine.is_serving,
+            member_works=machine.is_serving,
             is_excluded=has_answers and self._is_excluded(machine),
-            peer_answers=crm is not None and not crm.paused and self._is_linked(),
+            peer_failing_s=self._ping(process),
             has_link=not node.cut_off,
             noted=machine.noted,
         )
-        is_timed_out = seen.member_runs and not seen.member_confirms
+        is_timed_out = seen.member_works and not seen.member_confirms
         return self._answer_after(process, self.timing.call_timeout_s if is_timed_out else self.latency_s, lambda: seen)
+
+    def _ping(self, process: SimProcess, _: object = None) -> float | None:
+        crm = self._peers[self.machines[process.node.name]].node.daemons.get("crm")
+        return 0.0 if crm is not None and not crm.paused and self._is_linked() else None
 
     def _query(self, process: SimProcess, _: QueryPeerPower) -> object:
         peer = self._peers[self.machines[process.node.name]]

@@ -145,9 +145,10 @@ def _build_semantics() -> TableSemantics:
         params={"n": NODE},
         facts={
             protocol.MEMBER_EXCLUDED: lambda c, n: UNKNOWN,
-            protocol.MEMBER_RUNS: lambda c, n: UNKNOWN,
+            protocol.MEMBER_WORKS: lambda c, n: UNKNOWN,
             protocol.TAKEOVER_ARMED: lambda c, n: UNKNOWN,
-            protocol.PEER_SILENT: lambda c, n: UNKNOWN,
+            protocol.PEER_FAILED: lambda c, n: UNKNOWN,
+            protocol.RETRY_TOO_EARLY: lambda c, n: UNKNOWN,
             protocol.PEER_OVERDUE: lambda c, n: UNKNOWN,
             protocol.DEVICE_ANSWERS: lambda c, n: UNKNOWN,
             protocol.DEVICE_REPORTS_OFF: lambda c, n: UNKNOWN,

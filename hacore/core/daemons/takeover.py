@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from typing import ClassVar
 
@@ -13,6 +13,7 @@ from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, members_of, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter
+from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.manager import commands
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import DEPARTED, SWITCHED_OFF, agent_lock_key, expiry_key, has_departed, heartbeat_key
@@ -20,8 +21,23 @@ from hacore.core.protocol.requests import JSON, Clock, Request, RequestGenerator
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import takeover_table as protocol
 
-TURN_S = 8.0
-"""The time that one machine gets to switch the other off, before that one tries the same."""
+TURN_MARGIN_S = 10.0
+"""What a turn has in addition to the agents' timeouts: for a round, the hold, and the last question to the peer."""
+TURNS_WITHOUT_LINK = 2
+"""How much later a machine without a link acts. It may still reach the devices, but its services would be useless."""
+LAST_TURN = 2 + TURNS_WITHOUT_LINK
+
+
+def find_turn(snapshot: Snapshot, node: str, peer: str) -> int:
+    """Return how many turns the node waits: fewer than its peer if it has more services, or as many and the first name.
+
+    The two may have read different documents last, and could then both count more services for themselves. So only the
+    first name counts: it goes before or after the second name, whose turn is fixed.
+    """
+    if node > peer:
+        return 1
+    running = [record.node for record in status_of(snapshot).services.values() if record.state == "started"]
+    return 0 if running.count(node) >= running.count(peer) else 2
 
 
 class PairSettings(msgspec.Struct, frozen=True):
@@ -32,16 +48,32 @@ class PairSettings(msgspec.Struct, frozen=True):
     is_armed: bool
     silent_s: float
     overdue_s: float
-    """After how much silence a peer that has power is switched off, if this machine's link is up."""
+    """For how long the devices of a silent peer must have answered before the first turn begins."""
+    stalled_s: float
+    """For how long the member or the disk of a peer that answers must have failed; 0 if that is never enough."""
+    turn_s: float
+    """The time that one machine gets to switch the other off, before that one tries the same. Both use the same."""
+    turn: int
 
     @classmethod
     def of(cls, snapshot: Snapshot, node: str) -> PairSettings:
         """Return the settings in valid documents; without devices, unless there is one peer. Raises TimingError."""
         settings, others = settings_of(snapshot), {*members_of(snapshot)} - {node}
         peer, timing = others.pop() if len(others) == 1 else "", Timing.from_settings(settings.timing)
-        wait_s = timing.reboot_s if has_departed(snapshot, peer) else max(timing.outage_s, timing.offline_s)
-        overdue_s = wait_s if node < peer else wait_s + TURN_S
-        return cls(peer, settings.fencing.get(peer, []), not status_of(snapshot).disarm, timing.offline_s, overdue_s)
+        # A machine whose own hacore is stopped waits as long as its peer does. Otherwise it would always be first.
+        is_planned = has_departed(snapshot, peer) or has_departed(snapshot, node)
+        turn_s = TURN_MARGIN_S + max(find_switch_time_s(dump(settings.fencing.get(it, []))) for it in (node, peer))
+        return cls(
+            peer,
+            settings.fencing.get(peer, []),
+            is_armed=not status_of(snapshot).disarm,
+            silent_s=timing.offline_s,
+            overdue_s=timing.reboot_s if is_planned else max(timing.outage_s, timing.offline_s),
+            # A peer that recovers while it is being switched off finds this member held, and must not strike back.
+            stalled_s=settings.hang_limit_s and max(settings.hang_limit_s, turn_s),
+            turn_s=turn_s,
+            turn=find_turn(snapshot, node, peer),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +83,10 @@ class PairObservation:
     has_decision: bool = False
     is_held: bool = False
     member_confirms: bool = False
-    member_runs: bool = False
+    member_works: bool = False
     is_excluded: bool = False
-    peer_answers: bool = False
+    peer_failing_s: float | None = None
+    """How long ago the peer's member and disk last worked, according to its CRM; None if that has not answered."""
     has_link: bool = True
     noted: PairSettings | None = None
     """What was noted together with the member being current; None if the member is not current."""
@@ -62,6 +95,13 @@ class PairObservation:
 @dataclass(frozen=True, slots=True)
 class ObservePair(Request[PairObservation]):
     """Examine this machine's etcd member and the peer."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskPeerAgain(Request[float | None]):
+    """Return a new :attr:`PairObservation.peer_failing_s`. The store cannot answer, because the member is held."""
+
+    peer: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +116,73 @@ class TakeoverStep(Request[bool]):
     action: Action
 
 
+class PeerWatch:
+    """Measures for how long the peer has failed, and when this machine may switch it off."""
+
+    def __init__(self) -> None:
+        self.seen = PairObservation()
+        self.silence_s = self.working_s = 0.0
+        """For how long the store has been down with a silent peer, and with a working member here."""
+        self._attempts = 0
+        """How often the member was held since the store last worked."""
+        self._silent_since_s = self._working_since_s = self._observed_s = self._answered_s = inf
+        self._reachable_s = 0.0
+        """For how long the devices have answered during the silence."""
+
+    def observe(self, seen: PairObservation, began_s: float, ended_s: float) -> None:
+        """Process the observation of a round, with the times before and after it."""
+        self.seen = seen
+        # After a failed attempt the count begins again, so that the members get time to find each other.
+        if seen.member_confirms or seen.peer_failing_s is not None or seen.is_held:
+            self._silent_since_s, self._answered_s, self._reachable_s = inf, inf, 0.0
+        else:
+            self._silent_since_s = min(self._silent_since_s, began_s)
+        self.silence_s = began_s - self._silent_since_s
+        # A write to a stalled disk succeeds in the end. Both machines may have that disk, and recover at once.
+        has_hung = seen.noted and ended_s - self._observed_s > seen.noted.turn_s
+        self._working_since_s = min(self._working_since_s, ended_s) if seen.member_works and not has_hung else inf
+        self.working_s, self._observed_s = ended_s - self._working_since_s, ended_s
+        if seen.member_confirms:
+            self._attempts = 0
+
+    def ask_again(self) -> RequestGenerator[None]:
+        """Ask the peer once more, after the member was held for an attempt."""
+        self._attempts += 1
+        self.seen = replace(self.seen, peer_failing_s=(yield from ask(AskPeerAgain(self._noted.peer))))
+
+    def observe_devices(self, now_s: float, *, has_answer: bool) -> None:
+        """Count the time between two answers in a row.
+
+        A count from the start of the silence once switched both machines off, when their only switch had rebooted.
+        """
+        if has_answer:
+            self._reachable_s += max(0.0, now_s - self._answered_s)
+        self._answered_s = now_s if has_answer else inf
+
+    def has_failed(self) -> bool:
+        if not self.seen.noted:
+            return False
+        if self.seen.peer_failing_s is None:
+            return self.silence_s >= self._noted.silent_s
+        return 0 < self._noted.stalled_s <= min(self.seen.peer_failing_s, self.working_s)
+
+    def is_overdue(self) -> bool:
+        """Whether a peer that has failed may be switched off. A stalled one takes no turn, because it cannot act."""
+        noted, is_stalled = self._noted, self.seen.peer_failing_s is not None
+        turn = noted.turn if self.seen.has_link else noted.turn + TURNS_WITHOUT_LINK
+        return is_stalled or self._reachable_s >= noted.overdue_s + turn * noted.turn_s
+
+    def is_retry_too_early(self, *, is_off: bool) -> bool:
+        """Whether the pause after the last attempt still lasts. A peer that has power must get its own turn first."""
+        pause_s = self._noted.silent_s if is_off else LAST_TURN * self._noted.turn_s
+        return self._attempts > 0 and max(self.silence_s, self.working_s) < pause_s * 2 ** (self._attempts - 1)
+
+    @property
+    def _noted(self) -> PairSettings:
+        assert self.seen.noted, "only a current member suspects its peer"
+        return self.seen.noted
+
+
 class Takeover(StateMachine):
     """Watches the peer of a pair. Its host calls :meth:`run_steps` for each round."""
 
@@ -84,28 +191,20 @@ class Takeover(StateMachine):
     def __init__(self, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(tables)
         self.seen = PairObservation()
+        self.watch = PeerWatch()
         self.power = frozenset[str]()
         self.is_step_done = False
-        self.silence_s = 0.0
-        self._silent_since_s = inf
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.PEER_OVERDUE in facts:
             self.power = yield from ask(QueryPeerPower())
-            return
-        began_s = yield from ask(Clock())
-        seen = self.seen = yield from ask(ObservePair())
-        # After a failed attempt the count begins again, so that the members get time to find each other.
-        if seen.member_confirms or seen.peer_answers or seen.is_held:
-            self._silent_since_s = inf
+            self.watch.observe_devices((yield from ask(Clock())), has_answer=bool(self.power))
+        elif self.state == "held":
+            yield from self.watch.ask_again()
         else:
-            self._silent_since_s = min(self._silent_since_s, began_s)
-        self.silence_s = began_s - self._silent_since_s
-
-    def is_peer_overdue(self) -> bool:
-        # A machine without a link may still reach the devices, but its services would be useless.
-        delay_s = 0.0 if self.seen.has_link else 2 * TURN_S
-        return self.seen.noted is not None and self.silence_s >= self.seen.noted.overdue_s + delay_s
+            began_s = yield from ask(Clock())
+            self.seen = yield from ask(ObservePair())
+            self.watch.observe(self.seen, began_s, (yield from ask(Clock())))
 
     evaluators: ClassVar[Evaluators[Takeover]] = {
         protocol.DECISION_RECORDED: lambda run: run.seen.has_decision,
@@ -113,10 +212,11 @@ class Takeover(StateMachine):
         protocol.MEMBER_CONFIRMS: lambda run: run.seen.member_confirms,
         protocol.MEMBER_EXCLUDED: lambda run: run.seen.is_excluded,
         protocol.MEMBER_CURRENT: lambda run: run.seen.noted,
-        protocol.MEMBER_RUNS: lambda run: run.seen.member_runs,
+        protocol.MEMBER_WORKS: lambda run: run.seen.member_works,
         protocol.TAKEOVER_ARMED: lambda run: run.seen.noted and run.seen.noted.is_armed,
-        protocol.PEER_SILENT: lambda run: run.seen.noted and run.silence_s >= run.seen.noted.silent_s,
-        protocol.PEER_OVERDUE: lambda run: run.is_peer_overdue(),
+        protocol.PEER_FAILED: lambda run: run.watch.has_failed(),
+        protocol.PEER_OVERDUE: lambda run: run.watch.is_overdue(),
+        protocol.RETRY_TOO_EARLY: lambda run: run.watch.is_retry_too_early(is_off=run.power == {"off"}),
         protocol.DEVICE_ANSWERS: lambda run: run.power,
         protocol.DEVICE_REPORTS_OFF: lambda run: run.power == {"off"},
         protocol.STEP_DONE: lambda run: run.is_step_done,

@@ -30,7 +30,7 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.membership.unit_control import control_unit, start_unit, stop_unit
-from hacore.core.protocol.requests import Read, RequestGenerator, Snapshot
+from hacore.core.protocol.requests import WORKED_FILE, Clock, Read, RequestGenerator, Snapshot, ask
 
 ETCD_DIRECTORY = "/etc/etcd"
 ETCD_MEMBER_NAME = "hacore-etcd-member"
@@ -88,6 +88,7 @@ DECISION_FILE = f"{ETCD_DIRECTORY}/takeover"
 HOLD_FILE = "/run/hacore-etcd-held"
 CURRENT_FILE = "/run/hacore-takeover/current.json"
 """Exists while the member of a pair is current."""
+PROBE_FILE = f"{DATA_PARENT}/hacore.probe"
 
 UNIT_DIRECTORY = "/etc/systemd/system/etcd.service.d"
 UNIT_FILE = f"{UNIT_DIRECTORY}/hacore.conf"
@@ -250,6 +251,10 @@ def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
 
 
 # ----------------------------------------------------------------------------- the actions of the takeover table
+
+
+def note_working() -> RequestGenerator[None]:
+    yield from WriteFile(WORKED_FILE, str((yield from ask(Clock()))))
 
 
 def hold_member() -> RequestGenerator[None]:

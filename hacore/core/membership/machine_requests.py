@@ -201,8 +201,8 @@ class FindListening(MachineRequest[list[str]]):
 
 
 @dataclass
-class PingNodes(MachineRequest[list[str]]):
-    """The other nodes whose CRM answers a ping."""
+class PingNodes(MachineRequest[dict[str, float]]):
+    """The other nodes whose CRM answers a ping, each with the age of the time in its WORKED_FILE; 0 without one."""
 
 
 @dataclass

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from hacore.core.daemons.takeover import (
+    AskPeerAgain,
     ObservePair,
     PairObservation,
     PairSettings,
@@ -42,6 +43,7 @@ from hacore.core.membership.machine_requests import (
 )
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import (
+    WORKED_FILE,
     Clock,
     Committed,
     Read,
@@ -57,13 +59,16 @@ from hacore.core.protocol.tables import takeover_table as protocol
 
 ROUND_S = 1.0
 CALL_TIMEOUT_S = 1.0
+SETTLED_S = 5.0
+"""For how long a member without a quorum must answer to count as working. On a full disk, etcd ends again soon."""
 BY_HAND = "if the other machine is off, run `hacore recover`"
 MESSAGES = {
     "takeover.watching.current": "the store works",
     "takeover.watching.rejoin": "the other machine has continued alone; rejoining its store",
     "takeover.watching.maybe_old": f"waiting for the other machine, which may have newer data; {BY_HAND}",
-    "takeover.watching.wait": "no quorum; a takeover needs a silent peer, a running etcd here, and an armed cluster",
-    "takeover.suspecting.wait": f"the other machine is silent, but may return, or its devices fail; {BY_HAND}",
+    "takeover.watching.wait": "no quorum; a takeover needs a failed peer, a working etcd here, and an armed cluster",
+    "takeover.suspecting.wait": f"the other machine has failed, but may return, or its devices fail; {BY_HAND}",
+    "takeover.held.returned": "the other machine has returned",
     "takeover.held.continue": "switching the other machine off",
     "takeover.watching.force": "making this machine's etcd member the only one",
     "takeover.watching.release": "starting etcd",
@@ -131,6 +136,8 @@ class TakeoverSteps:
         match request:
             case ObservePair():
                 return (yield from self._observe())
+            case AskPeerAgain(peer):
+                return (yield from PingNodes()).get(peer)
             case TakeoverStep(action):
                 return (yield from self._take_step(action))
             case RowFired(row):
@@ -151,8 +158,10 @@ class TakeoverSteps:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
         if (yield from self._read_documents()):
             return PairObservation(member_confirms=True, noted=noted)
+        member_works = yield from self._check_member()
         pinged_s = yield from ask(Clock())
-        peer_answers = noted is not None and noted.peer in (yield from PingNodes())
+        peer_failing_s = (yield from PingNodes()).get(noted.peer) if noted else None
+        peer_answers = peer_failing_s is not None
         if (noted is None or peer_answers) and (yield from _is_excluded()):
             yield from RemovePath(etcd_member.CURRENT_FILE)  # it exists only after a wrong confirmation
             return PairObservation(is_excluded=True)
@@ -160,11 +169,24 @@ class TakeoverSteps:
             return PairObservation()
         yield from MonitorDevices(noted.peer, noted.devices, answered_s=pinged_s if peer_answers else 0.0)
         return PairObservation(
-            member_runs=bool((yield from AskMembers(self._address))),
-            peer_answers=peer_answers,
+            member_works=member_works,
+            peer_failing_s=peer_failing_s,
             has_link=(yield from HasCarrier(self._address)),
             noted=noted,
         )
+
+    def _check_member(self) -> RequestGenerator[bool]:
+        """Return whether the member answers and its disk takes a write. A stalled disk blocks this daemon instead."""
+        try:
+            if not (yield from HasPath(WORKED_FILE)):  # the failure counts from now
+                yield from etcd_member.note_working()
+            yield from WriteFile(etcd_member.PROBE_FILE, "hacore checks this disk while etcd has no quorum.\n")
+            is_answering = bool((yield from AskMembers(self._address)))
+            if is_answering and self._takeover.watch.working_s >= SETTLED_S:
+                yield from etcd_member.note_working()
+        except OSError:
+            return False
+        return is_answering
 
     def _read_documents(self) -> RequestGenerator[bool]:
         """Return whether this machine's member has confirmed a read."""
@@ -188,6 +210,7 @@ class TakeoverSteps:
         if settings != self._takeover.seen.noted:
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
         yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
+        yield from etcd_member.note_working()
 
     def _switch_peer_off(self) -> RequestGenerator[None]:
         noted = self._takeover.seen.noted

@@ -456,6 +456,8 @@ STATE_DISK = "disk"
 """Stands for the disk with the node's state in a :data:`HANG_NOTICE`, in place of a service."""
 ENDED_THREAD = "thread"
 """The same for the work of a thread of the LRM that an unexpected exception has ended."""
+WORKED_FILE = "/run/hacore-takeover/worked"
+"""On a machine of a pair: the clock when its etcd member and its disk last worked. The CRM reports the age to pings."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,9 +23,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import MEMBERS, PEERS, SECRET_KEY, dump
 from hacore.core.protocol.requests import (
+    WORKED_FILE,
     AskPeers,
     CollectAgreements,
     CollectLeaseRequests,
@@ -255,13 +257,19 @@ class LeaseServer:
                 self._wake.set()
             extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
             pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)
-            self._socket.send(pong, source)
+            self._socket.send(replace(pong, failing_s=_measure_failing_s()), source)
         elif message.kind == "ask" and message.sequence > self._sequences.get(message.nonce, 0):
             self._sequences[message.nonce] = message.sequence
             with self._lock:
                 earlier = self._arrived.get(message.sender)
                 self._arrived[message.sender] = _Request(message, {source, *(earlier.sources if earlier else ())})
             self._wake.set()
+
+
+def _measure_failing_s() -> float:
+    with suppress(OSError, ValueError):
+        return now_s() - float(Path(WORKED_FILE).read_text())
+    return 0.0
 
 
 class PeerReport(NamedTuple):
@@ -271,6 +279,8 @@ class PeerReport(NamedTuple):
     """The addresses at which it has answered."""
     extended: set[str]
     """The nodes whose leases it is extending."""
+    failing_s: float = 0.0
+    """See :attr:`PeerMessage.failing_s`."""
 
 
 def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerReport]:
@@ -289,4 +299,5 @@ def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerRe
                 node, (address, _) = waiting.pop(pong.number)
                 reports[node].addresses.append(address)
                 reports[node].extended.update(pong.extended)
+                reports[node] = reports[node]._replace(failing_s=pong.failing_s)
     return reports

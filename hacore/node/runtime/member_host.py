@@ -129,7 +129,7 @@ class MemberHost:
             self.close()
         return answer
 
-    def _ping_nodes(self, _: requests.PingNodes) -> list[str]:
+    def _ping_nodes(self, _: requests.PingNodes) -> dict[str, float]:
         node = load_config(self._directory).node
         return find_answering(PeerDirectory.load(state_path(self._directory, node)), node)
 
@@ -191,6 +191,7 @@ def _find_listening(addresses: Sequence[str]) -> list[str]:
         return list(compress(others, pool.map(is_listening, others)))
 
 
-def find_answering(peers: PeerDirectory, own_node: str = "") -> list[str]:
-    """Return the other nodes whose CRM answers a ping."""
-    return [node for node, pong in ping_peers(peers, own_node).items() if pong.addresses and node != own_node]
+def find_answering(peers: PeerDirectory, own_node: str = "") -> dict[str, float]:
+    """Return the answer to :class:`requests.PingNodes`."""
+    pongs = ping_peers(peers, own_node)
+    return {node: pong.failing_s for node, pong in pongs.items() if pong.addresses and node != own_node}

@@ -47,7 +47,7 @@ class Pair(SimulatedCluster):
         self.wait_until(30, lambda: self.operator.is_running(*services))
         self.sim.run(3)
 
-    def wait_undisturbed(self, name: str, condition: Callable[[], bool], limit_s: float = 60) -> float:
+    def wait_undisturbed(self, name: str, condition: Callable[[], bool], limit_s: float = 180) -> float:
         """Return the time until the condition holds. Meanwhile no service must stop on this node."""
         node = self.sim.nodes[name]
         running = set(node.running)

@@ -33,7 +33,7 @@ DEPLOY_MARKS = [
 PAGE = ROOT / "docs" / "deploy.md"
 HOWTO = ROOT / "docs" / "howto"
 NAMES = ("alpha", "beta", "gamma", "delta")
-MAX_WAIT_S = 120.0
+MAX_WAIT_S = 180.0
 
 PREPARE = """
 printf "$subnet.%s %s\\n" 1 alpha 2 beta 3 gamma 4 delta > etc/hosts

@@ -21,6 +21,7 @@ from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
+from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.joining import NodeStore
@@ -31,6 +32,7 @@ from hacore.node.runtime.lease_messages import (
     LeaseClient,
     LeaseServer,
     PeerDirectory,
+    PeerReport,
     listener_key,
     ping_peers,
 )
@@ -87,6 +89,17 @@ def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
     alpha.server.agree(SendAgreement("beta", 3))
     assert wait_until(lambda: client.collect(CollectAgreements())) == (LeaseMessage("alpha", 3),)
     assert wait_until(lambda: ping_peers(alpha.directory)["alpha"].extended) == {"beta"}
+
+
+def test_pong_shows_for_how_long_the_member_has_failed(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
+    def ping() -> PeerReport | None:
+        report = ping_peers(alpha.directory)["alpha"]
+        return report if report.addresses else None
+
+    monkeypatch.setattr("hacore.node.runtime.lease_messages.WORKED_FILE", str(alpha.home / "worked"))
+    assert wait_until(ping).failing_s == 0
+    (alpha.home / "worked").write_text(str(now_s() - 60))
+    assert wait_until(ping).failing_s >= 60
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:

@@ -1,13 +1,15 @@
 """The rounds of the takeover daemon, its settings, and what a takeover writes."""
 
 from dataclasses import replace
+from itertools import product
 from typing import Any
 
 import pytest
 from msgspec import structs
 
 from hacore.core.daemons.takeover import (
-    TURN_S,
+    TURNS_WITHOUT_LINK,
+    AskPeerAgain,
     ObservePair,
     PairObservation,
     PairSettings,
@@ -16,6 +18,7 @@ from hacore.core.daemons.takeover import (
     TakeoverStep,
     confirm_others_off,
     distrust_replicas,
+    find_turn,
 )
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import (
@@ -26,6 +29,7 @@ from hacore.core.documents.schema import (
     Command,
     Commands,
     FenceDevice,
+    ServiceRecord,
     Settings,
     Status,
     commands_of,
@@ -43,8 +47,8 @@ from hacore.core.protocol.tables import takeover_table as table
 from tests.unit.daemons.scripted_host import TIMING, ScriptedHost
 
 DEVICES = [[FenceDevice("fence_ipmilan")]]
-NOTED = PairSettings("b", DEVICES, is_armed=True, silent_s=4, overdue_s=10)
-SILENCE = PairObservation(member_runs=True, noted=NOTED)
+NOTED = PairSettings("b", DEVICES, is_armed=True, silent_s=4, overdue_s=10, stalled_s=60, turn_s=35, turn=0)
+SILENCE = PairObservation(member_works=True, noted=NOTED)
 
 
 class Bench(ScriptedHost):
@@ -54,6 +58,7 @@ class Bench(ScriptedHost):
         super().__init__()
         self.daemon = Takeover()
         self.answers |= {QueryPeerPower: frozenset(power), TakeoverStep: False}
+        self.answers[AskPeerAgain] = lambda _: self.daemon.seen.peer_failing_s
         self.run_round(100)
 
     def run_round(self, at_s: float, **seen: Any) -> list[Action]:
@@ -61,27 +66,57 @@ class Bench(ScriptedHost):
         self.serve(self.daemon.run_steps())
         return [step.action for step in self.list_asked(TakeoverStep)]
 
+    def find_attempt_s(self, until_s: int = 400, **seen: Any) -> int | None:
+        """Run a round per second, and return the time of the first that holds the member."""
+        times_s = range(int(self.now_s) + 1, until_s)
+        return next((at_s for at_s in times_s if table.HOLD_MEMBER in self.run_round(at_s, **seen)), None)
+
 
 @pytest.mark.parametrize(
-    ("power", "has_link", "due_s"),
-    [("off", True, 104), ("on", True, 110), ("on off", True, 110), ("on", False, 110 + 2 * TURN_S)],
+    ("power", "turn", "has_link", "due_s"),
+    [
+        ("off", 2, False, 104),
+        ("on", 0, True, 114),
+        ("on off", 0, True, 114),
+        ("on", 1, True, 114 + 35),
+        ("on", 1, False, 114 + 3 * 35),
+        ("", 0, True, None),
+    ],
 )
-def test_takeover_begins_when_the_peer_is_off_or_overdue(power: str, has_link: bool, due_s: float) -> None:
-    bench = Bench(*power.split())
-    assert bench.run_round(due_s - 0.1, has_link=has_link) == []
-    assert bench.run_round(due_s, has_link=has_link) == [table.HOLD_MEMBER]
+def test_takeover_begins_when_the_peer_is_off_or_overdue(power: str, turn: int, has_link: bool, due_s: float) -> None:
+    assert Bench(*power.split()).find_attempt_s(has_link=has_link, noted=structs.replace(NOTED, turn=turn)) == due_s
 
 
-def test_member_keeps_running_while_no_device_answers() -> None:
-    assert Bench().run_round(1000) == []
+@pytest.mark.parametrize("counted_s", [0, 6])
+def test_time_counts_only_while_the_devices_answer(counted_s: int) -> None:
+    bench = Bench("on")
+    assert not bench.find_attempt_s(105 + counted_s)
+    bench.answers[QueryPeerPower] = frozenset()
+    assert not bench.find_attempt_s(200)
+    bench.answers[QueryPeerPower] = frozenset({"on"})
+    assert bench.find_attempt_s() == 210 - counted_s
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_switched_off"),
+    [(None, None, True), (None, 0, False), (None, 59, False), (60, 60, True), (60, 0, False), (60, None, False)],
+)
+def test_peer_is_asked_again_before_its_power_off(first: int | None, second: int | None, is_switched_off: bool) -> None:
+    bench = Bench("on")
+    bench.answers[AskPeerAgain] = lambda _: second
+    bench.answers[TakeoverStep] = lambda step: step.action == table.HOLD_MEMBER
+    assert bench.find_attempt_s(peer_failing_s=first)
+    actions = [step.action for step in bench.list_asked(TakeoverStep)]
+    assert actions == ([table.HOLD_MEMBER, table.SWITCH_PEER_OFF] if is_switched_off else [table.HOLD_MEMBER])
 
 
 @pytest.mark.parametrize(
     ("seen", "actions"),
     [
+        ({}, [table.HOLD_MEMBER]),
         ({"noted": None}, []),
         ({"noted": structs.replace(NOTED, is_armed=False)}, []),
-        ({"member_runs": False}, []),
+        ({"member_works": False}, []),
         ({"noted": None, "is_excluded": True}, [table.REJOIN_STORE]),
         ({"noted": None, "member_confirms": True}, [table.NOTE_CURRENT]),
         ({"noted": None, "is_held": True, "has_decision": True}, [table.FORCE_MEMBER]),
@@ -92,29 +127,85 @@ def test_observation_comes_before_the_silence(seen: dict[str, Any], actions: lis
     assert Bench("off").run_round(1000, **seen) == actions
 
 
-@pytest.mark.parametrize("field", ["member_confirms", "peer_answers", "is_held"])
-def test_count_of_the_silence_begins_again(field: str) -> None:
-    bench = Bench("off")
-    bench.run_round(103, **{field: True})
-    assert [bench.run_round(at_s) for at_s in (104, 107.9, 108)] == [[], [], [table.HOLD_MEMBER]]
+@pytest.mark.parametrize(("power", "due_s"), [("off", 116), ("on", 126)])
+@pytest.mark.parametrize("seen", [{"member_confirms": True}, {"peer_failing_s": 0}, {"is_held": True}])
+def test_count_of_the_silence_begins_again(seen: dict[str, Any], power: str, due_s: int) -> None:
+    bench = Bench("on")
+    assert not bench.find_attempt_s(111)
+    bench.run_round(111, **seen)
+    bench.answers[QueryPeerPower] = frozenset({power})
+    assert bench.find_attempt_s() == due_s
 
 
-def test_failed_power_off_records_no_decision() -> None:
-    bench = Bench("off")
-    bench.answers[TakeoverStep] = lambda step: step.action == table.HOLD_MEMBER
-    assert bench.run_round(104) == [table.HOLD_MEMBER, table.SWITCH_PEER_OFF]
+@pytest.mark.parametrize(
+    ("seen", "due_s"),
+    [
+        ({}, 160),
+        ({"noted": structs.replace(NOTED, turn=2), "has_link": False}, 160),
+        ({"noted": structs.replace(NOTED, stalled_s=0)}, None),
+        ({"peer_failing_s": 59}, None),
+        ({"member_works": False}, None),
+    ],
+)
+def test_working_machine_takes_over_from_a_stalled_one(seen: dict[str, Any], due_s: int | None) -> None:
+    assert Bench("on").find_attempt_s(**{"peer_failing_s": 60, **seen}) == due_s
 
 
-def test_settings_delay_the_second_name_and_wait_for_a_reboot() -> None:
-    host = ScriptedHost()
+@pytest.mark.parametrize(("at_s", "member_works"), [(136, True), (101, False)])
+def test_machine_that_has_stalled_itself_waits_again(at_s: int, member_works: bool) -> None:
+    bench = Bench("on")
+    assert not bench.run_round(at_s, member_works=member_works, peer_failing_s=1000)
+    assert bench.find_attempt_s(peer_failing_s=1000) == at_s + 61
+
+
+@pytest.mark.parametrize(("power", "pauses_s"), [("off", [4, 8, 16]), ("on", [140, 280])])
+def test_pause_after_a_failed_attempt_doubles_until_the_store_works(power: str, pauses_s: list[int]) -> None:
+    bench = Bench(power)
+    first_s = bench.find_attempt_s()
+    for pause_s in pauses_s:
+        bench.run_round(began_s := bench.now_s, is_held=True, member_works=False)
+        assert bench.find_attempt_s(1000) == began_s + 1 + pause_s
+    bench.run_round(99, member_confirms=True, member_works=False)
+    assert bench.find_attempt_s() == first_s
+
+
+def test_settings_follow_the_agents_and_wait_for_a_reboot() -> None:
+    host, slow = ScriptedHost(), [[FenceDevice("fence_ipmilan", {"power_timeout": "100"})]]
     host.put(MEMBERS, [*"ab"])
     host.put(SETTINGS, Settings(fencing={"b": DEVICES}, timing=TIMING.settings()))
-    assert PairSettings.of(host.store.read(("",)), "a") == PairSettings("b", DEVICES, True, 5, 5)
-    assert PairSettings.of(host.store.read(("",)), "b") == PairSettings("a", [], True, 5, 5 + TURN_S)
+    assert PairSettings.of(host.store.read(("",)), "a") == PairSettings("b", DEVICES, True, 5, 5, 60, 35, 0)
+    assert PairSettings.of(host.store.read(("",)), "b") == PairSettings("a", [], True, 5, 5, 60, 35, 1)
+    host.put(SETTINGS, Settings(fencing={"a": slow, "b": DEVICES}, timing=TIMING.settings()))
     host.put(heartbeat_key("b"), {DEPARTED: True})
-    assert PairSettings.of(host.store.read(("",)), "a").overdue_s == TIMING.reboot_s
+    for node in "ab":
+        noted = PairSettings.of(host.store.read(("",)), node)
+        assert (noted.overdue_s, noted.stalled_s, noted.turn_s) == (TIMING.reboot_s, 115, 115)
     host.put(MEMBERS, [*"abc"])
-    assert PairSettings.of(host.store.read(("",)), "a").devices == []
+    host.put(SETTINGS, Settings(fencing={"b": DEVICES}, hang_limit_s=0))
+    noted = PairSettings.of(host.store.read(("",)), "a")
+    assert (noted.devices, noted.stalled_s) == ([], 0)
+
+
+def find_turn_with(node: str, peer: str, placement: str) -> int:
+    """Return the turn if a service runs on each node in ``placement``; a capital letter stands for a stopped one."""
+    host, states = ScriptedHost(), {True: "started", False: "stopped"}
+    records = [ServiceRecord(states[name.islower()], name.lower(), "") for name in placement]
+    host.put(STATUS, Status(services={f"ct:{number}": record for number, record in enumerate(records)}))
+    return find_turn(host.store.read(("",)), node, peer)
+
+
+FIRST_BY_PLACEMENT = {"": "a", "ab": "a", "aab": "a", "abb": "b", "aBB": "a", "Ab": "b"}
+
+
+@pytest.mark.parametrize(("placement", "first"), FIRST_BY_PLACEMENT.items())
+def test_machine_with_more_services_is_first_and_then_the_first_name(placement: str, first: str) -> None:
+    turns = {"a": find_turn_with("a", "b", placement), "b": find_turn_with("b", "a", placement)}
+    assert min(turns, key=turns.__getitem__) == first
+
+
+def test_machines_that_have_read_different_documents_never_have_the_same_turn() -> None:
+    for one, other in product(FIRST_BY_PLACEMENT, repeat=2):
+        assert (find_turn_with("a", "b", one) - find_turn_with("b", "a", other)) % TURNS_WITHOUT_LINK
 
 
 def test_confirmation_names_the_revision_of_each_other_lock() -> None:

@@ -17,7 +17,8 @@ is only an outage of the store, because there is always one store, and it loses 
 2. The member is held down **before** the peer is switched off. Otherwise the peer could boot, become current again,
    and later take over with old data.
 3. If both machines try at once, at most one decides: each decides only after the other was off, and is then no longer
-   current. Both may lose their power. The different delays only make that unlikely.
+   current. So safety depends on no time. To keep both from losing their power, they take *turns*: a turn outlasts a
+   power-off, the two never have the same one, and the count runs only while the devices answer.
 4. The decision is recorded on disk, and from then on each start forces the member, out of reach of peer and daemons.
    A member that was forced halfway must never meet its old peer.
 5. The master gets the confirmation that the peer is off before any daemon reaches the store. So the peer has started
@@ -44,16 +45,28 @@ MEMBER_EXCLUDED = Fact(
 MEMBER_CURRENT = Fact(
     "MEMBER_CURRENT", FactSource.DEVICE, "This machine's etcd member is noted as current. A boot ends that."
 )
-MEMBER_RUNS = Fact("MEMBER_RUNS", FactSource.DEVICE, "This machine's etcd member answers, with or without a quorum.")
+MEMBER_WORKS = Fact(
+    "MEMBER_WORKS",
+    FactSource.DEVICE,
+    "This machine's etcd member answers, with or without a quorum, and its disk has just taken a write.",
+)
 TAKEOVER_ARMED = Fact(
     "TAKEOVER_ARMED", FactSource.DEVICE, "In the last documents that were read, the cluster was not disarmed."
 )
-PEER_SILENT = Fact("PEER_SILENT", FactSource.DEVICE, "Neither the store nor the peer's CRM has answered for offline_s.")
+PEER_FAILED = Fact(
+    "PEER_FAILED",
+    FactSource.DEVICE,
+    "The peer's CRM has just been asked. Neither it nor the store has answered for offline_s. Or the peer is stalled: "
+    "it reports that its member or its disk has failed for hang_limit_s, while this machine's have worked.",
+)
 PEER_OVERDUE = Fact(
     "PEER_OVERDUE",
     FactSource.DEVICE,
-    "That silence has lasted for outage_s, or for reboot_s if the peer has shut down in order, plus this machine's "
-    "delay. The delay is longer for the second name, and for a machine whose network link is down.",
+    "The peer is stalled. Or its devices have answered during its silence for outage_s, or for reboot_s after an "
+    "orderly shutdown, and then until this machine's turn.",
+)
+RETRY_TOO_EARLY = Fact(
+    "RETRY_TOO_EARLY", FactSource.DEVICE, "An attempt to take over has failed. The pause after it doubles each time."
 )
 DEVICE_ANSWERS = Fact("DEVICE_ANSWERS", FactSource.DEVICE, "A fence device of the peer has just reported its power.")
 DEVICE_REPORTS_OFF = Fact("DEVICE_REPORTS_OFF", FactSource.DEVICE, "All devices that have answered report off.")
@@ -89,8 +102,8 @@ TAKEOVER = Table(
     THEORY,
     (
         State("watching", "The member and the peer are examined. Each process run begins here."),
-        State("suspecting", "The peer is silent, so its devices are queried."),
-        State("held", "The member was stopped."),
+        State("suspecting", "The peer has failed, so its devices are queried."),
+        State("held", "The member was stopped, and the peer is asked once more."),
         State("switched", "The peer's devices have answered."),
         State("forced", "The member was started alone."),
         State("confirmed", "The confirmation was written."),
@@ -124,8 +137,16 @@ TAKEOVER = Table(
             ends_round=True,
             why="the peer may have continued without this machine",
         ),
-        Row("takeover.watching.suspect", "watching", PEER_SILENT & MEMBER_RUNS & TAKEOVER_ARMED, "suspecting"),
+        Row("takeover.watching.suspect", "watching", PEER_FAILED & MEMBER_WORKS & TAKEOVER_ARMED, "suspecting"),
         Row("takeover.watching.wait", "watching", ALWAYS, "watching", ends_round=True),
+        Row(
+            "takeover.suspecting.pause",
+            "suspecting",
+            RETRY_TOO_EARLY,
+            "watching",
+            ends_round=True,
+            why="each attempt stops the member, which the peer needs when it returns",
+        ),
         Row(
             "takeover.suspecting.hold",
             "suspecting",
@@ -135,6 +156,14 @@ TAKEOVER = Table(
             why="a peer that is off need not be waited for",
         ),
         Row("takeover.suspecting.wait", "suspecting", ALWAYS, "watching", ends_round=True),
+        Row(
+            "takeover.held.returned",
+            "held",
+            ~PEER_FAILED,
+            "watching",
+            ends_round=True,
+            why="the network may have returned while a query of the devices was waiting for it",
+        ),
         *_step_rows("held", SWITCH_PEER_OFF, "switched"),
         *_step_rows("switched", RECORD_DECISION, "watching"),
         *_step_rows("forced", CONFIRM_OTHERS_OFF, "confirmed"),
