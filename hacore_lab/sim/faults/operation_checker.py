@@ -366,6 +366,9 @@ class OperationChecker:
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
             if not self.operator.is_running(earlier):
                 return False
+            # A start order needs evidence that the earlier service runs, which only its monitor can give.
+            if self.real.find_symptoms(view.services[earlier].node, earlier, "monitor"):
+                return False
         return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:

@@ -158,6 +158,18 @@ def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
     assert chain.actions == []
 
 
+def test_crashed_dependent_waits_for_evidence_that_the_required_service_runs() -> None:
+    chain = Chain()
+    chain.sim.services.unresponsive.add(DB)
+    chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
+    chain.crash(APP)
+    chain.sim.run(20)
+    assert "start app" not in chain.actions
+    chain.sim.services.unresponsive.clear()
+    chain.await_restart()
+    assert "stop db" not in chain.actions
+
+
 def test_companions_leave_for_a_maintenance_and_return() -> None:
     chain = Chain(near=ResourceAffinity([APP, WEB], "positive"), far=ResourceAffinity([APP, DB], "negative"))
     [home] = chain.operator.find_nodes(APP)
