@@ -89,7 +89,7 @@ def longest_timer_s(sim: Simulator) -> float:
     is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
     lrms = [node.daemons["lrm"].machine for node in sim.nodes.values() if "lrm" in node.daemons]
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
-        lrm.jobs.retries.remembers_failures() for lrm in lrms
+        lrm.jobs.retries.failed_starts_s or lrm.jobs.retries.failed_stops for lrm in lrms
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
     has_grace = any(Lock.from_document(sim.store[agent_lock_key(name)]).grace_s for name in sim.nodes)
@@ -103,7 +103,7 @@ def longest_timer_s(sim: Simulator) -> float:
         timing.reboot_s if is_waiting else 0.0,
         PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in sim.services.faults.operations.values() else 0.0,
         *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_times),
-        *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.is_running),
+        *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.observed_s is not None),
         _find_stall_s(sim),
         *(
             LRM_START_S + 2 * timing.lock_ttl_s + timing.overdue_s

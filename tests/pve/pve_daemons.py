@@ -316,7 +316,7 @@ class PveLrm(Lrm):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.jobs.retries.stop_pause_s = lambda _: 0.0
+        self.jobs.retries.is_stop_paused = lambda *_: False  # type: ignore[method-assign]
 
     def postpones_shutdown(self) -> bool:
         return False

@@ -32,19 +32,16 @@ class Stopwatch:
 
     def __init__(self, timing: Timing) -> None:
         self._max_gap_s = timing.offline_s
-        self._observed_s: float | None = None
+        self.observed_s: float | None = None
+        """When it was last observed; None unless it held then."""
         self.elapsed_s = 0.0
 
-    @property
-    def is_running(self) -> bool:
-        return self._observed_s is not None
-
     def observe(self, now_s: float, *, holds: bool) -> None:
-        if holds and self._observed_s is not None:
-            self.elapsed_s += min(now_s - self._observed_s, self._max_gap_s)
+        if holds and self.observed_s is not None:
+            self.elapsed_s += min(now_s - self.observed_s, self._max_gap_s)
         else:
             self.elapsed_s = 0.0
-        self._observed_s = now_s if holds else None
+        self.observed_s = now_s if holds else None
 
 
 def _was_stopped(snapshot: Snapshot, node: str, daemon: str) -> bool:

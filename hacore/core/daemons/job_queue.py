@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -193,31 +191,26 @@ class Retries:
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
-        self.stop_pause_s: Callable[[int], float] = partial(start_pause_s, timing)
-        """Returns the pause after a number of failed stops."""
         self.failed_starts_s: dict[str, list[float]] = {}
         """By request id: when starts have failed here since the last outcome for the master."""
-        self._failed_stops: dict[str, FailedStops] = {}
+        self.failed_stops: dict[str, FailedStops] = {}
         """By service, if its last job could not stop it."""
         self._locked_requests: dict[str, str] = {}
         """By service: the request whose last job has found it locked outside hacore."""
 
-    def remembers_failures(self) -> bool:
-        """Whether a failed start, move or stop may still delay the next one."""
-        return bool(self.failed_starts_s or self._failed_stops)
-
     def record_outcome(self, outcome: Outcome, now_s: float) -> None:
         """Begin a pause if the job could not stop its service, or found it locked; otherwise end such pauses."""
-        last = self._failed_stops.pop(outcome.sid, None)
+        last = self.failed_stops.pop(outcome.sid, None)
         if outcome.code == "stuck" or (outcome.problem and outcome.problem.is_cleanup):
             tries = last.tries + 1 if last and last.request_id == outcome.request_id else 1
-            self._failed_stops[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + self.stop_pause_s(tries))
+            pause_s = start_pause_s(self._timing, tries)
+            self.failed_stops[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + pause_s)
         self._locked_requests.pop(outcome.sid, None)
         if outcome.code == "busy" and outcome.busy:
             self._locked_requests[outcome.sid] = outcome.request_id
 
     def is_stop_paused(self, sid: str, request_id: str, now_s: float) -> bool:
-        last = self._failed_stops.get(sid)
+        last = self.failed_stops.get(sid)
         return last is not None and last.request_id == request_id and now_s < last.retry_s
 
     def is_paused(self, sid: str, request_id: str, now_s: float, round_start_s: float, workers: RunningJobs) -> bool:
@@ -304,7 +297,9 @@ class JobQueue:
             self.changes.record_health(outcome, duties)
             if outcome.code == EXIT_NOTICE:
                 self.workers.record_notice(outcome.sid, now_s)
-                self._shorten_evidence(outcome.sid, now_s)
+                # The next check is expected now, because the kernel may no longer watch the service after a notice.
+                until_s = self._confirmed_until_s.get(outcome.sid, -inf)
+                self._confirmed_until_s[outcome.sid] = min(until_s, now_s + self.timing.overdue_s)
                 continue
             job = self.workers.running.get(outcome.sid)
             if job is None or job.request_id != outcome.request_id:
@@ -332,11 +327,6 @@ class JobQueue:
         if runs and job.wants_running:
             interval_s = self.timing.search_s if job.sid in self.workers.self_reporting else self.timing.monitor_s
             self._confirmed_until_s[job.sid] = now_s + interval_s + self.timing.overdue_s
-
-    def _shorten_evidence(self, sid: str, now_s: float) -> None:
-        """Expect the service's next check now, because the kernel may no longer watch it after a notice."""
-        if sid in self._confirmed_until_s:
-            self._confirmed_until_s[sid] = min(self._confirmed_until_s[sid], now_s + self.timing.overdue_s)
 
     def list_unconfirmed(self, duties: NodeDuties, now_s: float) -> list[str]:
         """Return the request ids of the services that are published as running, without evidence that still counts."""
@@ -478,9 +468,11 @@ class JobQueue:
         outcome = self.changes.get_result(record.request_id, duties)
         runs = (record.state, outcome) == ("started", "success")
         restart = runs and self._is_restart_due(sid, duties)
-        is_awaited = runs and self.start_gate.is_check_due(sid, duties)
-        if is_awaited:
-            is_awaited = is_ready(self.changes.get_health(record.request_id, duties))
+        is_awaited = (
+            runs
+            and self.start_gate.is_check_due(sid, duties)
+            and is_ready(self.changes.get_health(record.request_id, duties))
+        )
         is_check_due = needs_monitoring(record.state, outcome) and self._is_check_due(sid, duties, round_start_s)
         is_due = not outcome or restart or is_awaited or is_check_due
         if not is_due or self.workers.is_busy(sid):

@@ -233,6 +233,5 @@ class StartGate:
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
         """Clear the starts that wait for the job's service, if it runs and is ready."""
         runs = job.wants_running and outcome.code == "success"
-        is_awaited = runs and self.is_check_due(job.sid, duties)
-        if is_awaited and is_ready(outcome.health):
+        if runs and self.is_check_due(job.sid, duties) and is_ready(outcome.health):
             self._changes.cleared[job.sid] = duties.ordered_starts.requests[job.sid]

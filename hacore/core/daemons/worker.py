@@ -104,8 +104,7 @@ class Worker(StateMachine):
                 yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
         elif self.state == "down" and is_expected.get(last_state):
             return
-        elif (last_state, self.state) in _END_EVENTS:
-            kind = _END_EVENTS[last_state, self.state]
+        elif kind := _END_EVENTS.get((last_state, self.state)):
             about = {"sid": sid}
             if kind in {"move_finished", "move_failed"}:
                 about |= {"how": self._move_command, "target": self.job.target}
@@ -115,8 +114,9 @@ class Worker(StateMachine):
     def _move_command(self) -> str:
         return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
 
-    def _is_upgrading(self) -> bool:
-        return self.observation.busy is not None and self.observation.busy.is_upgrade
+    def _is_urgent(self) -> bool:
+        busy = self.observation.busy
+        return self.job.is_urgent and not (busy and busy.is_upgrade)
 
     def _is_crash_looping(self) -> bool:
         # A start that has waited for a health check is no exit.
@@ -148,7 +148,7 @@ class Worker(StateMachine):
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
         protocol.BUSY: lambda worker: worker.observation.busy is not None,
         protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
-        protocol.URGENT: lambda worker: worker.job.is_urgent and not worker._is_upgrading(),
+        protocol.URGENT: _is_urgent,
         protocol.RECOVERED: lambda worker: worker.job.is_recovered,
         protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
         protocol.PINNED: lambda worker: worker.observation.is_pinned,

@@ -122,17 +122,18 @@ class JobOperations:
             return Observation("broken")
         service = self._open(self._job.config)
         found = service.observe()
+        states = {part.state for part in found}
         state: Literal["running", "stopped", "broken"] = "broken"
-        if all(part.state == "running" for part in found):
+        if states == {"running"}:
             state = "running"
-        elif all(part.state == "stopped" for part in found) and not self._host.started.has(self._sid):
+        elif states == {"stopped"} and not self._host.started.has(self._sid):
             state = "stopped"
         return Observation(state, side_effects=service.update_side_effects(found))
 
     def _probe_unlocked(self) -> Waiting[Observation]:
         """Observe the service as it was started, and else as it is configured now; record what is found."""
         job = self._job
-        config = with_timeouts_of(job.config, self._read_record())
+        config = self._select_config(job.config)
         with self._explain_outdated(config):
             supervisor = self._supervise(config)
             yield from supervisor.observe(is_hurried=self._has_changed or job.state in _LEAVING_JOBS)
@@ -209,7 +210,7 @@ class JobOperations:
     def start(self, request: Start) -> Waiting[None]:
         """Start the service, or for :class:`RestartMembers` repair it. A failure shows in the next probe."""
         self._has_changed = True
-        supervisor = self._supervise(with_timeouts_of(request.config, self._read_record()))
+        supervisor = self._supervise(self._select_config(request.config))
         needs_barrier = isinstance(request, RestartMembers) and self._job.shared_storage
         ports = self._host.list_server_ports() if needs_barrier else None
         service = supervisor.service
@@ -230,7 +231,7 @@ class JobOperations:
     def stop(self, request: Stop) -> Waiting[bool]:
         """Stop the service, and return whether all of it has ended, and the barrier for its writes is passed."""
         self._has_changed = True
-        config = with_timeouts_of(request.config, self._read_record())
+        config = self._select_config(request.config)
         ports = self._host.list_server_ports()
         try:
             with self._explain_outdated(config):
@@ -268,7 +269,7 @@ class JobOperations:
 
     def migrate(self, request: Migrate) -> bool:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""
-        config = with_timeouts_of(request.config, self._read_record())
+        config = self._select_config(request.config)
         if self._open(config).is_group or not isinstance(driver := self._host.get_driver(self._sid), Migratable):
             return False
         if not self.flush():  # an earlier instance may have left writes
@@ -298,13 +299,17 @@ class JobOperations:
     def _is_current(self, config: Config) -> bool:
         return split_config(config)[0] == split_config(self._job.config)[0]
 
-    def _read_record(self) -> Config | None:
-        """Return the recorded configuration. An unreadable record counts as a start with the current one."""
+    def _select_config(self, current: Config) -> Config:
+        """Return the configuration that the service was started with, but with the current timeouts.
+
+        An unreadable record counts as a start with the job's configuration.
+        """
         try:
-            return self._host.started.read(self._sid)
+            recorded = self._host.started.read(self._sid)
         except ServiceError as problem:
             self._host.report_problem(self._sid, problem)
-            return split_config(self._job.config)[0]
+            recorded = split_config(self._job.config)[0]
+        return with_timeouts_of(current, recorded)
 
     @contextmanager
     def _explain_outdated(self, used: Config) -> Iterator[None]:

@@ -838,7 +838,7 @@ def test_answer_ends_the_retries(lrm: LrmBench) -> None:
         lrm.read(at_s=now_s)
         lrm.spawn()
         lrm.finish(code)
-        assert lrm.daemon.jobs.retries.remembers_failures() == (code == "retry")
+        assert bool(lrm.daemon.jobs.retries.failed_starts_s) == (code == "retry")
 
 
 def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench) -> None:
