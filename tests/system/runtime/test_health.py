@@ -121,7 +121,9 @@ def test_slow_stops_of_broken_services_do_not_delay_other_checks(node: Node) -> 
 def test_service_whose_monitor_keeps_timing_out_is_stopped_and_can_leave(node: Node) -> None:
     config = HANGS["db"]
     node.write("hang-monitor-db", "")
-    assert (run(node, "started", config, "ocf:db").code, node.calls()) == ("unknown", ""), "it may not be hacore's"
+    # A start that no monitor confirms is undone, so that the master can try another node.
+    assert (run(node, "started", config, "ocf:db").code, node.calls()) == ("failed", "stop db, start db, stop db")
+    (node.home / "calls").write_text("")
     node.workers.started.write("ocf:db", config)
     node.set_running("db")
     assert (run(node, "watch", config, "ocf:db").code, node.calls()) == ("down", "stop db")
