@@ -301,11 +301,22 @@ class OperationChecker:
             if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
                 self.disturbances.begin(SETTLING_S)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
+            elif timeout_s := self._find_stop_delay_s(view, down[0]):
+                sim.run(timeout_s)
+                end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
             elif sim.now >= end_s:
                 break
         service, codes = view.services[down[0]], ", ".join(it.code for it in list_warnings(view, down[0]))
         text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         self.sim.checker.fail(properties.AVAILABILITY, text)
+
+    def _find_stop_delay_s(self, view: ClusterView, sid: str) -> float:
+        """Return how long the rules let the service's stop wait for a dependent that a fault keeps from stopping."""
+        places = [(view.services[it].node, it) for it in view.manager.dependent_stops.keys() & view.services]
+        is_held = any(not self.sim.nodes[node].can_work or self.real.cannot_end(node, it) for node, it in places)
+        if not is_held or WarningCode.WAITS_FOR_DEPENDENTS not in {it.code for it in list_warnings(view, sid)}:
+            return 0.0
+        return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
 
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
