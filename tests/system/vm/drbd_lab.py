@@ -97,7 +97,10 @@ class Server:
 
     def power_on(self) -> None:
         lab, number, self.was_reset, self._has_halted = self._lab, self.namespaces[0], False, False
-        command = [*lab.net.command_prefix(number), str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
+        # Each system call switches between two processes of the host, which takes half as long on one CPU.
+        cpus = sorted(os.sched_getaffinity(0))
+        command = [*lab.net.command_prefix(number), "taskset", "--cpu-list", str(cpus[number % len(cpus)])]
+        command += [str(KERNEL), "mem=768M", "con=null", "ssl=null", "con0=null,fd:1"]
         command += [f"uml_dir={lab.path}", f"ubda={self.system_disk}", f"ubdb={self.data_disk}"]
         command += [f"eth{link}=tuntap,tap{link},02:00:00:00:0{link}:0{number}" for link in (0, 1)]
         command += ["rootfstype=hostfs", "ro", f"init={Path(__file__).with_name('boot_server.sh')}", "loglevel=7"]
