@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hacore_lab.sim.cluster_state import list_parts
+from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import Operation, Symptom
@@ -48,7 +48,8 @@ class RealState:
         services, parts = self.sim.services, list_parts(sid)
         crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
         is_missing = (node, sid) in services.missing_images
-        return not (crashes or is_missing or self.find_symptoms(node, sid, "monitor", "start"))
+        is_unhealthy = any((node, name_part(sid, part)) in services.never_healthy for part in parts)
+        return not (crashes or is_missing or is_unhealthy or self.find_symptoms(node, sid, "monitor", "start"))
 
     def cannot_end(self, node: str, sid: str) -> bool:
         """Whether a fault keeps hacore from verifying the end of the service."""
