@@ -51,6 +51,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol import properties
 from hacore.core.protocol.requests import (
     HANG_NOTICE,
+    STATE_DISK,
     WHOLE,
     CollectOutcomes,
     Committed,
@@ -255,6 +256,7 @@ class OperationChecker:
         """The services whose last stop no operator has requested."""
         self._hung_nodes: set[str] = set()
         """The nodes on which something has ever hung."""
+        self._fenced_by_hand: set[str] = set()
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -432,6 +434,9 @@ class OperationChecker:
             case "shutdown", "--cancel":
                 operator.give_command("resume-cluster")
             case "fencing", "off", node:
+                if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
+                    sim.nodes[node].hanging.discard(STATE_DISK)
+                self._fenced_by_hand.add(node)
                 operator.give_command(f"fence {node}")
             case "fencing", "confirm", node:
                 sim.power_off(node, "an operator makes sure that it is off")
