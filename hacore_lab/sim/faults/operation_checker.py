@@ -51,6 +51,7 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.protocol import properties
 from hacore.core.protocol.requests import (
     HANG_NOTICE,
+    STATE_DISK,
     WHOLE,
     CollectOutcomes,
     Committed,
@@ -255,6 +256,7 @@ class OperationChecker:
         """The services whose last stop no operator has requested."""
         self._hung_nodes: set[str] = set()
         """The nodes on which something has ever hung."""
+        self._fenced_by_hand: set[str] = set()
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -301,11 +303,22 @@ class OperationChecker:
             if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
                 self.disturbances.begin(SETTLING_S)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
+            elif timeout_s := self._find_stop_delay_s(view, down[0]):
+                sim.run(timeout_s)
+                end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
             elif sim.now >= end_s:
                 break
         service, codes = view.services[down[0]], ", ".join(it.code for it in list_warnings(view, down[0]))
         text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         self.sim.checker.fail(properties.AVAILABILITY, text)
+
+    def _find_stop_delay_s(self, view: ClusterView, sid: str) -> float:
+        """Return how long the rules let the service's stop wait for a dependent that a fault keeps from stopping."""
+        places = [(view.services[it].node, it) for it in view.manager.dependent_stops.keys() & view.services]
+        is_held = any(not self.sim.nodes[node].can_work or self.real.cannot_end(node, it) for node, it in places)
+        if not is_held or WarningCode.WAITS_FOR_DEPENDENTS not in {it.code for it in list_warnings(view, sid)}:
+            return 0.0
+        return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
 
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
@@ -366,6 +379,9 @@ class OperationChecker:
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
             if not self.operator.is_running(earlier):
                 return False
+            # A start order needs evidence that the earlier service runs, which only its monitor can give.
+            if self.real.find_symptoms(view.services[earlier].node, earlier, "monitor"):
+                return False
         return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
@@ -418,6 +434,9 @@ class OperationChecker:
             case "shutdown", "--cancel":
                 operator.give_command("resume-cluster")
             case "fencing", "off", node:
+                if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
+                    sim.nodes[node].hanging.discard(STATE_DISK)
+                self._fenced_by_hand.add(node)
                 operator.give_command(f"fence {node}")
             case "fencing", "confirm", node:
                 sim.power_off(node, "an operator makes sure that it is off")
