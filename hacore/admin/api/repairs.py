@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from hacore.admin.explain.document_repair import (
     get_part,
     replace_part,
 )
+from hacore.admin.machine.etcd_space import make_room
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
 from hacore.core.documents.schema import (
@@ -37,6 +38,7 @@ from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, Committed, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.machine import load_config, state_path
+from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.history.history_store import commit_change, record_command
 from hacore.proxmox.backend import MAKE_TIMEOUT_S, PmxcfsBackend
 from hacore.proxmox.pmxcfs import HISTORY_DIRECTORY, PmxcfsStore
@@ -156,16 +158,19 @@ def _get_document(snapshot: Snapshot, key: str) -> JSON:
     return snapshot[key].value
 
 
-def repair_store(directory: Path, off: Collection[str] = ()) -> list[str]:
-    """Repair the store and its history, as far as they are damaged. ``off``: nodes that are switched off.
+def repair_store(directory: Path, off: Collection[str] = ()) -> Iterator[str]:
+    """Make room in a full etcd, or repair a damaged store on pmxcfs. Yields a line about each step.
 
-    Returns a line about each repair. Raises RefusedError if another node cannot be reached, because only that node may
-    have the newest state.
+    On pmxcfs, it raises RefusedError if another node cannot be reached and is not among those that are ``off``, because
+    only that node may have the newest state. On etcd, it raises StoreError and OperationFailedError.
     """
     config = load_config(directory)
+    if isinstance(config.store, EtcdBackend):
+        yield from make_room(directory, config.store)
+        return
     if not isinstance(config.store, PmxcfsBackend):
-        raise RefusedError("only a store on pmxcfs is repaired in this way; run `hacore doctor`")
-    path, repairs = Path(config.store.path), []
+        raise RefusedError("only a store on etcd or pmxcfs is repaired in this way; run `hacore doctor`")
+    path = Path(config.store.path)
     if absent := sorted({*PmxcfsStore.read_process_group(path, MAKE_TIMEOUT_S).absent}.difference(off)):
         raise RefusedError(
             f"pmxcfs is stopped or unreachable on {', '.join(absent)}, where services may run; start it there, or "
@@ -174,5 +179,4 @@ def repair_store(directory: Path, off: Collection[str] = ()) -> list[str]:
     for part in (path, path / HISTORY_DIRECTORY):
         copy = state_path(directory, config.node) / f"damaged-{part.name}-{time_of_day_s():.0f}.zip"
         if (revision := PmxcfsStore.repair(part, copy, MAKE_TIMEOUT_S)) is not None:
-            repairs.append(f"{part}: kept revision {revision}; the damaged files are in {copy}")
-    return repairs
+            yield f"{part}: kept revision {revision}; the damaged files are in {copy}"

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.store_access import connect_store
 from hacore.admin.explain.codes import Condition, WarningCode
-from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE
+from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE, MAKE_ROOM_ADVICE
 from hacore.admin.machine.etcd_health import (
     find_version_risk,
     read_expiry_s,
@@ -33,7 +33,6 @@ from hacore.proxmox.backend import MAKE_TIMEOUT_S, NETWORK_OUTAGE_S, CorosyncErr
 from hacore.proxmox.pmxcfs import PmxcfsStore
 
 LARGE_DOCUMENT_MIB = 1.0
-MAKE_ROOM_ADVICE = 'compact and defragment etcd, or raise its quota: see "Quota and compaction" in docs/etcd.md'
 
 
 def is_witness(directory: Path) -> bool:
@@ -100,10 +99,6 @@ def check_etcd_space(directory: Path) -> Iterator[Condition]:
             space = read_space(store.gateway)
     except StoreError:  # reported by the check of the store
         return
-    if space.has_alarm:
-        text = "etcd has raised the alarm NOSPACE, and rejects writes"
-        fix = f"{MAKE_ROOM_ADVICE}; then run `etcdctl --user root alarm disarm`"
-        yield Condition(WarningCode.QUOTA_EXCEEDED, "", text, fix)
     for url, problem in space.problems.items():
         fix = "compare size and quota yourself: etcdctl endpoint status"
         yield Condition(WarningCode.STORE_UNCHECKED, url, f"not checked: {problem}", fix)

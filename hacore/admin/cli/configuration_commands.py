@@ -438,17 +438,23 @@ def delete(key: str, path: tuple[str, ...]) -> None:
     click.echo(f"{' '.join((key, *path))}: deleted")
 
 
-@document.command("repair-store", short_help="Repair a store on pmxcfs that has no head, or several.")
-@click.option("--off", multiple=True, metavar="NODE", help="Confirm that this node is switched off; may be repeated.")
+@document.command("repair-store", short_help="Make room in a full etcd, or repair a store on pmxcfs.")
+@click.option("--off", multiple=True, metavar="NODE", help="On pmxcfs: confirm that this node is off; repeatable.")
 @click.pass_obj
 def repair_store(directory: Path, off: tuple[str, ...]) -> None:
-    """Repair a store on pmxcfs whose files another program has changed, such as the restore of a backup.
+    """Make room in a full etcd, or repair a store on pmxcfs whose files another program has changed.
 
-    Run this on one node, and leave hacore running. The damaged files are saved on this node, and the newest intact
-    revision is kept. Then the store pauses for 10 s, in which running daemons restore any newer state that they have
-    confirmed. A store that is not damaged is left alone.
+    Run this on one node, and leave hacore running. A store that needs no repair is left alone.
+
+    On etcd, old revisions are dropped, one member after the other is defragmented, and the alarm NOSPACE is ended.
+
+    On pmxcfs, the damaged files are saved on this node, and the newest intact revision is kept. Then the store pauses
+    for 10 s, in which running daemons restore any newer state that they have confirmed.
     """
     from hacore.admin.api import repairs
 
-    lines = repairs.repair_store(directory, off)
-    print_lines([*lines, "in 10 s, run `hacore status`"] if lines else ["the store is not damaged"])
+    conclusion = "the store is not damaged"
+    for line in repairs.repair_store(directory, off):
+        click.echo(line)
+        conclusion = "in 10 s, run `hacore status`"
+    click.echo(conclusion)

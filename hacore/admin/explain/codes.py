@@ -85,6 +85,8 @@ class WarningCode(StrEnum):
     """The clocks of an etcd member and of this machine differ by over a minute, or disagree about a certificate."""
     ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER, Severity.WARNING
     """An etcd member rejects this machine's certificate, or the reverse. A wrong clock may be the cause."""
+    QUOTA_EXCEEDED = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    """etcd has raised the alarm NOSPACE, and rejects writes."""
     ETCD_NO_MAJORITY = auto(), Subject.CLUSTER, Severity.WARNING
     """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
     ETCD_SINGLE_MEMBER = auto(), Subject.CLUSTER, Severity.WARNING
@@ -269,8 +271,6 @@ class WarningCode(StrEnum):
     """A write takes longer than `call_timeout_s`, and on etcd than half of `max_call_s`."""
     NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
     """The store's cluster lacks this machine's node, or the node belongs to another machine."""
-    QUOTA_EXCEEDED = auto(), Subject.MACHINE, Severity.FAILURE
-    """etcd has raised the alarm NOSPACE, and rejects writes."""
     COROSYNC_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
     """With corosync's timeouts, the loss of one node may kill the services of all others."""
     CLOCK_COARSE = auto(), Subject.MACHINE, Severity.FAILURE

@@ -19,6 +19,7 @@ RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore 
 CLOCK_OR_RENEWAL_ADVICE = (
     f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
 )
+MAKE_ROOM_ADVICE = "make room: run `hacore document repair-store`"
 IF_OWN_ETCD = "if hacore has set etcd up"
 _CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
 _MEMBER_TEXTS = {
@@ -83,6 +84,9 @@ _REPLACEMENTS = {
 
 def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool, nodes: Collection[str] = ()) -> Iterator[Condition]:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
+    if health.has_space_alarm:
+        problem = "etcd is full and rejects writes (alarm NOSPACE), so no service is moved or recovered"
+        yield Condition(WarningCode.QUOTA_EXCEEDED, "", problem, MAKE_ROOM_ADVICE)
     for member in health.members:
         if member.problem:
             yield _describe_failing_member(health, member)

@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 
+from hacore.core.evidence.etcd_verdicts import has_leader
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.node.stores import StoreError
@@ -170,7 +171,9 @@ def _probe_all(gateway: Gateway, targets: Sequence[tuple[str, str]]) -> EtcdHeal
     with ThreadPoolExecutor(max(1, len(probes))) as pool:
         members = list(pool.map(lambda probe: probe.observe(gateway.timeout_s), probes))
     expiry_s.update({probe.name: probe.expiry_s for probe in probes if probe.expiry_s})
-    return EtcdHealth(members, expiry_s, endpoint_count=len(gateway.endpoints), is_own_certificate_valid=is_valid)
+    health = EtcdHealth(members, expiry_s, endpoint_count=len(gateway.endpoints), is_own_certificate_valid=is_valid)
+    # Without a leader, the question would only cost another timeout.
+    return replace(health, has_space_alarm=has_leader(health) and bool(_read_alarm(gateway)))
 
 
 def _read_own_expiry_s(tls: TlsFiles | None) -> dict[str, float]:

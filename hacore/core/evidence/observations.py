@@ -274,6 +274,8 @@ class EtcdHealth:
     """How many endpoints hacore.toml lists."""
     is_own_certificate_valid: bool = True
     """By this machine's clock. Also true without a certificate."""
+    has_space_alarm: bool = False
+    """Whether etcd has reported the alarm NOSPACE."""
 
     def has_quorum_without(self, names: Collection[str]) -> bool:
         left = [voter for voter in self.members if not voter.problem and voter.name not in names]

@@ -3,15 +3,18 @@
 import json
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from hacore.admin.api.repairs import repair_store
 from hacore.admin.cli import main
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
 from hacore.admin.machine.first_documents import create
+from hacore.core.errors import OperationFailedError
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
@@ -50,8 +53,8 @@ class ConfiguredEtcd:
         (line,) = (row for row in self.run_hacore("metrics").splitlines() if row.startswith(f"hacore_etcd_{name}"))
         return float(line.split()[-1])
 
-    def write(self, count: int) -> None:
-        for _ in range(count):
+    def write(self, times: int) -> None:
+        for _ in range(times):
             assert isinstance(self.store.transact({}, {"filler": FILLER}), Committed)
 
     def compact(self) -> None:
@@ -85,17 +88,22 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     assert "database space exceeded" in answer.reason
     wait_for("the alarm", lambda: read_space(etcd.store.gateway).has_alarm)
     assert isinstance(etcd.store.read(("",)), Snapshot)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail", "warn"], 1)
+    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["warn", "warn"], 1)
+    assert etcd.read_levels("store_unavailable") == ["fail"]
+    assert "hacore document repair-store" in etcd.run_hacore("status")
 
-    etcd.compact()
-    call_member(etcd.url, "maintenance/defragment", {})
-    assert isinstance(etcd.store.transact({}, {"a": 1}), Unavailable)
-    assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["fail"], 1)
-
-    for alarm in call_member(etcd.url, "maintenance/alarm", {"action": "GET"})["alarms"]:
-        call_member(etcd.url, "maintenance/alarm", {**alarm, "action": "DEACTIVATE"})
+    assert "etcd accepts writes" in etcd.run_hacore("document", "repair-store")
     etcd.write(1)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == ([], 0)
+    assert etcd.run_hacore("document", "repair-store") == "the store is not damaged\n"
+
+
+def test_repair_names_the_quota_if_current_data_fills_it(etcd: ConfiguredEtcd) -> None:
+    for number in count():
+        if not isinstance(etcd.store.transact({}, {f"filler{number}": FILLER}), Committed):
+            break
+    with pytest.raises(OperationFailedError, match="raise ETCD_QUOTA_BACKEND_BYTES"):
+        list(repair_store(etcd.directory))
 
 
 def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -303,7 +303,6 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     ),
     "pmxcfs_no_redundancy without a member": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
     "pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
-    "quota_exceeded": ("fail", fill_etcd),
     "quota_near": ("warn", fill_etcd),
     "store_unchecked on etcd": ("warn", fill_etcd),
     "config_invalid without a secret": (

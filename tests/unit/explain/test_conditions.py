@@ -118,6 +118,7 @@ def make_etcd(problem: str = "", expiry_s: float = 2e9, **observed: Any) -> Etcd
 
 
 ETCD_EXAMPLES = {
+    WarningCode.QUOTA_EXCEEDED: replace(make_etcd(), has_space_alarm=True),
     WarningCode.ETCD_PACKETS_LOST: make_etcd("timed out", contact=EtcdContact.STALLED, answers_in_small_packets=True),
     WarningCode.ETCD_CLOCK_DIFFERS: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_THERE),
     WarningCode.ETCD_CERTIFICATE_REJECTED: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_HERE),
