@@ -330,7 +330,7 @@ class RequestHandler:
 
         def read() -> None:
             if self.sim.can_reach_store(node):
-                snapshot = self.sim.store.read(request.prefixes)
+                snapshot = self.sim.find_store(node).read(request.prefixes)
                 self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, snapshot, node))
 
         self.sim.schedule(self.draw_latency_s(), read)
@@ -504,7 +504,7 @@ class RequestHandler:
         self.sim.log_event("hardware", "watchdog_reset", {"node": node.name})
         self.sim.checker.on_reset(node)
         self.sim.power_off(node.name, "watchdog")
-        self.sim.schedule(self.sim.boot_s, lambda: self.sim.boot(node.name))
+        self.sim.reboot(node.name)
 
     def _feed(self, mux: SimProcess, timeout_s: float) -> None:
         if mux.node.armed and mux.node.opened_by is mux:

@@ -12,7 +12,7 @@ What is simulated:
   one continues with the hardware and its clients.
 - *Services* are sets of running ids, one set per node. Only workers start them, except for second copies.
 - *Replicated devices* have a link, and a version of the data on each of two nodes: :mod:`hacore_lab.sim.mirror`.
-- *A pair* also has members of the store, and takeover daemons: :mod:`hacore_lab.sim.pair_simulator`.
+- *Members of the store* exist only for pairs and disasters: :mod:`hacore_lab.sim.members.machine_simulator`.
 
 :class:`hacore_lab.sim.state_checker.SafetyChecker` checks the safety properties after each event.
 """
@@ -304,7 +304,7 @@ class Simulator(SimulatorControl):
             how = node.shutdown_kind
             self.power_off(node.name, how)
             if how == "reboot":
-                self.schedule(self.boot_s, lambda: self.boot(node.name))
+                self.reboot(node.name)
             else:
                 self.power_on_later(node.name)
 
@@ -498,7 +498,7 @@ class Simulator(SimulatorControl):
             self.wake(process)
         if not self.can_reach_store(process.node):
             return
-        for key, document in self.store.documents.items():
+        for key, document in self.find_store(process.node).documents.items():
             if document.revision > sleep.since and key.startswith(sleep.wake_on):
                 self.wake(process)
                 return
@@ -516,7 +516,7 @@ class Simulator(SimulatorControl):
     # ------------------------------------------------------------------------------------------------------- store
 
     def find_store_problem(self) -> str:
-        """Return why the members of the store have not converged, or "". Only a pair has simulated members."""
+        """Return why the members of the store have not converged, or "". By default, it has none."""
         return ""
 
     def describe_store(self) -> object:

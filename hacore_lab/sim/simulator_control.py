@@ -24,6 +24,10 @@ class SimulatorControl(SimulatorCore, ABC):
     def boot(self, name: str) -> None:
         """Start a node and its daemons, if it is off."""
 
+    def reboot(self, name: str) -> None:
+        """Boot a node that has just gone down, after the time that its firmware takes."""
+        self.schedule(self.boot_s, lambda: self.boot(name))
+
     @abstractmethod
     def power_off(self, name: str, reason: str) -> None:
         """End everything on the node at once."""

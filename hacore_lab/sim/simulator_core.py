@@ -142,6 +142,10 @@ class SimulatorCore(EventQueue):
         working = {name: 1 for name, node in self.nodes.items() if node.powered and not node.cut_off}
         return Votes(len(self.nodes), working) if self.needs_majority else Votes()
 
+    def find_store(self, _: Node) -> MemoryStore:
+        """Return the store that answers the node's calls."""
+        return self.store
+
     def can_reach_store(self, node: Node) -> bool:
         """Whether messages pass between the node and the store."""
         if node.cut_off or node.store_fails:

@@ -160,6 +160,10 @@ class SafetyChecker:
             if self._masters.setdefault(written["token"], process.number) != process.number and written["owner"]:
                 self.fail(properties.ONE_MASTER, f"token {written['token']} is taken by two processes")
 
+    def on_writes_lost(self) -> None:
+        """Allow the tokens of the lost writes to be taken again."""
+        self._masters.clear()
+
     def _check_one_master(self, process: SimProcess, lock: Mapping[str, Any], token: Lock) -> None:
         if lock.get("owner") != process.node.name or lock.get("token") != token.token:
             self.fail(properties.ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")

@@ -36,7 +36,8 @@ ETCD_DIRECTORY = "/etc/etcd"
 ETCD_MEMBER_NAME = "hacore-etcd-member"
 """A name in the certificates of etcd's members only. They accept no other certificate on their port for peers, where
 etcd asks for no password."""
-SETTINGS_FILE = "/etc/default/etcd"
+SETTINGS_DIRECTORY = "/etc/default"
+SETTINGS_FILE = f"{SETTINGS_DIRECTORY}/etcd"
 DATA_PARENT = "/var/lib/etcd"
 DATA_DIRECTORY = f"{DATA_PARENT}/hacore"
 
@@ -130,23 +131,32 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     """Start this machine's etcd member among ``peer_urls``, by name. If it is the only one, it creates the cluster."""
     is_new = not (yield from has_etcd_data())
     if is_new:
-        settings = SETTINGS.format(
-            name=name,
-            data=DATA_DIRECTORY,
-            client_url=format_url(address, CLIENT_PORT),
-            peer_url=format_url(address, PEER_PORT),
-            cluster=",".join(f"{peer}={url}" for peer, url in peer_urls.items()),
-            state="new" if len(peer_urls) == 1 else "existing",
-            files=ETCD_DIRECTORY,
-            member_name=ETCD_MEMBER_NAME,
-        )
-        yield from WriteFile(SETTINGS_FILE, _keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
+        settings = format_settings(name, address, peer_urls)
+        yield from _write_settings(_keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
     yield from install_unit_settings()
     yield from start_unit("etcd", restart=is_new)
     # Otherwise the first etcd member would create an empty cluster if it ever lost its data.
     if not (yield from has_etcd_joined()):
         settings = yield from ReadFile(SETTINGS_FILE)
-        yield from WriteFile(SETTINGS_FILE, settings.replace("_STATE=new", "_STATE=existing"))
+        yield from _write_settings(settings.replace("_STATE=new", "_STATE=existing"))
+
+
+def _write_settings(text: str) -> RequestGenerator[None]:
+    yield from WriteFile(SETTINGS_FILE, text)
+    yield from SyncDirectory(SETTINGS_DIRECTORY)  # otherwise a power loss could leave a voter that does not start
+
+
+def format_settings(name: str, address: str, peer_urls: Mapping[str, str]) -> str:
+    return SETTINGS.format(
+        name=name,
+        data=DATA_DIRECTORY,
+        client_url=format_url(address, CLIENT_PORT),
+        peer_url=format_url(address, PEER_PORT),
+        cluster=",".join(f"{peer}={url}" for peer, url in peer_urls.items()),
+        state="new" if len(peer_urls) == 1 else "existing",
+        files=ETCD_DIRECTORY,
+        member_name=ETCD_MEMBER_NAME,
+    )
 
 
 def _keep_changed_settings(old: str, settings: str) -> str:

@@ -1,7 +1,8 @@
 """The requests by which the steps of this package use a machine: its files, its units, etcd, and the network.
 
 Write ``text = yield from ReadFile(path)``. A request that fails raises OSError or a HacoreError at that place.
-:mod:`hacore.node.runtime.member_host` answers them on a machine.
+:mod:`hacore.node.runtime.member_host` answers them on a machine, and
+:mod:`hacore_lab.sim.members.machine_handlers` in the simulator.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from hacore.core.daemons.takeover import Takeover
-from hacore.core.documents.schema import MEMBERS
+from hacore.core.daemons.takeover import Takeover, distrust_replicas
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
@@ -101,6 +101,14 @@ def _refuse_answers(etcd_addresses: Iterable[str]) -> RequestGenerator[None]:
 
 
 # ----------------------------------------------------------------------------------------------------- restoring
+
+
+SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, PAIR_KEY)
+
+
+def select_documents(snapshot: Snapshot) -> dict[str, JSON]:
+    """Return the documents of a backup, besides the members: the configuration, and no replica as current."""
+    return {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
 
 
 @dataclass

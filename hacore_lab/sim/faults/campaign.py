@@ -15,14 +15,18 @@ from hacore.core.errors import ArgumentError
 from hacore.core.protocol import properties
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.faults import fault_injection as rates
+from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
 from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
-from hacore_lab.sim.pair_simulator import PairSimulator
+from hacore_lab.sim.faults.member_faults import MemberFaultRun
+from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore_lab.sim.trace_writer import write_traces
 
 MAX_RUNS = 200
+DISASTER_PERIOD = 3
+"""With all kinds of faults, every third seed also has a run in which most machines are lost."""
 OPERATION_PROPERTIES = {
     it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM, properties.DEPENDENTS_FOLLOW)
 }
@@ -154,7 +158,7 @@ class Campaign:
 
     def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
         placement = assign_round_robin(self.services, self.nodes)
-        options: dict[str, Any] = {"nodes": self.nodes, "make_simulator": PairSimulator if self.pair else Simulator}
+        options: dict[str, Any] = {"nodes": self.nodes, "make_simulator": MachineSimulator if self.pair else Simulator}
         if self.load_tables:
             options["tables"] = self.load_tables()
         return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
@@ -162,14 +166,19 @@ class Campaign:
     def _make_local_run(self, seed: int, number: int, keep: Sequence[str] | None = None) -> FaultRun:
         return LocalFaultRun(seed, number, assign_round_robin(self.services, self.nodes), keep=keep, nodes=self.nodes)
 
+    def _make_member_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
+        options = {"tables": self.load_tables()} if self.load_tables else {}
+        return MemberFaultRun(seed, assign_round_robin(self.services, self.nodes), "", self.nodes, keep=keep, **options)
+
     def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
         """Return a factory for each run of the seed, by the directory of its traces."""
         has_local_runs = ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables)
         numbers = range(RUNS_PER_SEED if has_local_runs else 0)
-        return {
-            **{f"seed-{seed}-local-{number}": partial(self._make_local_run, seed, number) for number in numbers},
-            f"seed-{seed}": partial(self._make_run, seed),
-        }
+        runs = {f"seed-{seed}-local-{number}": partial(self._make_local_run, seed, number) for number in numbers}
+        has_disaster = has_local_runs and self.nodes >= MIN_STORE_MEMBERS and seed % DISASTER_PERIOD == 0
+        if has_disaster or (self.pair and {*self.kinds} <= {ALL_KINDS}):
+            runs[f"seed-{seed}-members"] = partial(self._make_member_run, seed)
+        return {**runs, f"seed-{seed}": partial(self._make_run, seed)}
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time

@@ -389,10 +389,10 @@ class FaultInjector(Workload):
         for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
             self.await_convergence()
             advance(sim, 2 * sim.timing.failover_with_master_s)
-            if not self._find_problem():
+            if not self.find_problem():
                 self._check_move()
                 return
-        raise ConvergenceError(f"{self._find_problem()}, although the cluster had converged (seed {sim.seed})")
+        raise ConvergenceError(f"{self.find_problem()}, although the cluster had converged (seed {sim.seed})")
 
     def _check_move(self) -> None:
         """Check that a service moves on an operator's command."""
@@ -420,10 +420,10 @@ class FaultInjector(Workload):
             if second % 5 == 0:
                 self._repair()
             self.sim.run(1.0)
-            if not self._find_problem():
+            if not self.find_problem():
                 return
         raise ConvergenceError(
-            f"{self._find_problem()} after {self.convergence_timeout_s():.0f} s without faults (seed {self.sim.seed})"
+            f"{self.find_problem()} after {self.convergence_timeout_s():.0f} s without faults (seed {self.sim.seed})"
         )
 
     def _repair(self) -> None:
@@ -448,7 +448,8 @@ class FaultInjector(Workload):
             if resource.state != wanted and not is_disabling:
                 operator.request(sid, wanted)
 
-    def _find_problem(self) -> str:
+    def find_problem(self) -> str:
+        """Return why the cluster has not converged, or ""."""
         operator = self.operator
         for sid, resource in operator.resources.items():
             if resource.state == "started" and not operator.is_running(sid):

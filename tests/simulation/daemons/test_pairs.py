@@ -12,8 +12,8 @@ from hacore.core.protocol.properties import TRUE_CONFIRMATION
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from hacore_lab.sim.operators import Operator
-from hacore_lab.sim.pair_simulator import PairSimulator
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -37,10 +37,10 @@ TAKEOVER_ROWS = [
 class Pair(SimulatedCluster):
     """Two nodes with working devices, and etcd's default timing."""
 
-    sim: PairSimulator
+    sim: MachineSimulator
 
     def __init__(self, services: dict[str, str] = SERVICES, seed: int = 1, **options: Any) -> None:
-        self.sim = PairSimulator(seed, timing=TIMING, **options)
+        self.sim = MachineSimulator(seed, timing=TIMING, **options)
         self.operator, self.devices = Operator(self.sim), self.sim.handler.fence_devices
         self.devices.behaviours = ["works"]
         self.sim.start_cluster(services, timing=dict(EtcdBackend.timing))
@@ -231,4 +231,4 @@ def test_takeover_without_a_verified_power_off_is_noticed() -> None:
 @pytest.mark.parametrize("kinds", [(), ("power", "cut", "partition", "shutdown", "replica_link")])
 @pytest.mark.parametrize("seed", range(4))
 def test_pair_converges_after_random_faults(seed: int, kinds: tuple[str, ...]) -> None:
-    FaultRun(seed, assign_round_robin(4, 2), 60, fault_kinds=kinds, make_simulator=PairSimulator).run()
+    FaultRun(seed, assign_round_robin(4, 2), 60, fault_kinds=kinds, make_simulator=MachineSimulator).run()

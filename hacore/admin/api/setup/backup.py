@@ -20,14 +20,8 @@ from hacore.admin.api.setup import CommonSettings, Report, Setup, list_secret_fi
 from hacore.admin.api.setup.create import start_first_member
 from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import connect_store, read_unchecked
-from hacore.core.daemons.takeover import distrust_replicas
 from hacore.core.documents.schema import (
     MEMBERS,
-    PAIR_KEY,
-    RESOURCES,
-    RULES,
-    SETTINGS,
-    STATIC_STATS,
     members_of,
     resources_of,
 )
@@ -35,7 +29,7 @@ from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.machine_requests import PingNodes
-from hacore.core.membership.recovery import CreateStore, restore_store
+from hacore.core.membership.recovery import SAVED_KEYS, CreateStore, restore_store, select_documents
 from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
@@ -46,7 +40,6 @@ from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import find_answering, run_steps
 
 MAGIC, FORMAT = b"hacore-backup", b"1"
-SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, PAIR_KEY)
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -84,7 +77,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     addresses = _find_planned_addresses(directory, peers)
     if health:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
-    documents = {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
+    documents = select_documents(snapshot)
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
     backup = Backup(made_at, members_of(valid), addresses, peers.for_pings(), common, documents)
     content = msgspec.json.encode(backup)

@@ -1,0 +1,353 @@
+"""One fault of the machines that hold the store, with the default timing, and perhaps a crash in what follows.
+
+1. The fault happens. If a machine could serve, all services must then run without an operator (Availability).
+   Otherwise an operator runs `hacore recover` or `hacore restore`, and makes the confirmation true first.
+2. The other machines return, some of them while they are cut off. All must rejoin, by `hacore join` if need be.
+3. A machine loses its power for a moment, which shows what was not synced. The cluster must converge again.
+
+The crash comes after one of the calls by which the steps change something. It ends the process or its machine, or it
+pauses the process while lost machines return.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from random import Random
+from typing import Any, NamedTuple
+
+from hacore.core.daemons.takeover import QueryPeerPower
+from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.schema import PAIR_SIZE
+from hacore.core.membership import machine_requests as requests
+from hacore.core.membership.etcd_member import PROBE_FILE
+from hacore.core.protocol import properties
+from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE, Request, Transact
+from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
+from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
+from hacore_lab.sim.members.machine_handlers import Wait
+from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.state_checker import ConvergenceError
+
+PAIR_FAULTS = (
+    "power_loss",
+    "cut_link",
+    "switch_outage",
+    "stalled_disk",
+    "full_disk",
+    "slow_reboot",
+    "lost_with_device",
+    "lone_boot",
+    "lost_data",
+    "lost_all",
+)
+CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data")
+POWER_LAGS_S = ((0.0, 1.5), (5.0, 5.0), (9.0, 15.0))
+"""Each run draws one. A Redfish device has needed 11 s, and the agents allow 20 s."""
+OUTAGE_S, FIRMWARE_S = (10.0, 90.0), (60.0, 300.0)
+PATIENCE_S = 400.0
+"""How long anything may take, a failover after a hang included."""
+RETURN_S = 30.0
+"""For how long old machines run before an operator attends to them."""
+POLL_INTERVAL_S = 1.0
+MAX_ATTEMPTS = 3
+CRASH_PROBABILITY, MEAN_CRASH_CALLS = 0.8, 15
+CRASH_EFFECTS = ("kill", "power", "pause")
+PAUSE_S = 12.0
+CHANGING_REQUESTS = (
+    *(requests.WriteFile, requests.RemovePath, requests.RenamePath, requests.SyncDirectory, requests.Systemctl),
+    *(requests.AddLearner, requests.PromoteLearner, requests.RemoveMember, requests.SwitchOff),
+    *(requests.FindListening, QueryPeerPower),  # these change only what the process believes
+)
+REPLICA_KEY = record_key("mirror:unused")
+"""A record that a store must not keep if it has lost writes."""
+
+
+class Crash(NamedTuple):
+    """One of CRASH_EFFECTS, after this many changing calls since the fault."""
+
+    calls: int
+    effect: str
+
+
+class MemberFaultRun(FaultRun):
+    """``kind`` selects the fault; by default, consecutive seeds take the kinds in turn. Two nodes are a pair.
+
+    ``crash`` replaces the crash that the seed draws; None is none.
+    """
+
+    sim: MachineSimulator
+
+    def __init__(self, seed: int, services: Mapping[str, str], kind: str = "", nodes: int = PAIR_SIZE, **options: Any):
+        options = {"timing": DEFAULT_TIMING, **options}
+        super().__init__(seed, services, make_simulator=MachineSimulator, nodes=nodes, **options)
+        kinds = PAIR_FAULTS if self.sim.is_pair else CLUSTER_FAULTS
+        self.kind, self.checks_operation = kind or kinds[seed % len(kinds)], False
+        rng = self._rng = Random(f"{seed} members")
+        self._survivor, *self._others = rng.sample(sorted(self.sim.nodes), nodes)
+        self.crash: Crash | None = None
+        if rng.random() < CRASH_PROBABILITY:
+            self.crash = Crash(1 + int(rng.expovariate(1 / MEAN_CRASH_CALLS)), rng.choice(CRASH_EFFECTS))
+        self.calls = 0
+        """The changing calls since the fault."""
+        self._is_excused = False
+        """Whether a second machine has lost its power, so that an operator may be needed."""
+        self._old_machines: list[str] = []
+        """The machines whose data an operator has given up, so that they cannot rejoin by themselves."""
+        self._last_call: Request[Any] | None = None
+        self._last_requests: dict[int, Request[Any]] = {}
+
+    def _run_phases(self, **_: bool) -> None:
+        sim = self.sim
+        sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
+        sim.power_lag_s = self._rng.choice(POWER_LAGS_S)
+        sim.machines[self._survivor].ignores_stops = self._rng.random() < 1 / 4
+        sim.start_cluster(self.services, timing=sim.timing.settings())
+        sim.write(REPLICA_KEY, {"current": list(sim.nodes)})
+        self._await_convergence()
+        sim.run(self._rng.uniform(1, 3))
+        sim.before_request = self._count_call
+        getattr(self, f"_strike_{self.kind}")()
+        sim.machines[self._survivor].ignores_stops = False
+        self._bring_back()
+        for name in (self._survivor, self._others[0]):
+            self._inject(f"{name} loses its power for a moment", partial(self._cycle_power, name))
+            self._await_convergence()
+
+    def _inject(self, text: str, action: Callable[[], object]) -> None:
+        """Inject a fault that a shrunk run keeps, too."""
+        self.injector.faults.append(Fault(text, self.sim.now, text))
+        self.sim.log("fault", text)
+        action()
+
+    def _count_call(self, process: SimProcess, request: Request[Any]) -> None:
+        if process.kind not in {"takeover", "command"} or isinstance(request, Wait):
+            return
+        last, self._last_requests[process.number] = self._last_requests.get(process.number), request
+        if last and _is_changing(last) and last != self._last_call:  # a wait repeats its query
+            self.calls, self._last_call = self.calls + 1, last
+            if self.crash and self.calls == self.crash.calls:
+                self.injector.inject("crash", self._rng, partial(self._crash, process, last))
+
+    def _crash(self, process: SimProcess, request: Request[Any]) -> str:
+        assert self.crash
+        call = f"after {request!s:.100}"
+        if self.crash.effect == "kill":
+            self.sim.kill(process)
+            return f"{process} is killed {call}"
+        if self.crash.effect == "power":
+            self._is_excused = True
+            self._cycle_power(process.node.name)
+            return f"{process.node.name} loses its power for a moment {call}"
+        self.sim.pause(process, PAUSE_S)
+        for name in self._list_returning():
+            self.sim.boot(name)
+        return f"{process} is paused {call}, and the power of {self._list_returning()} returns"
+
+    def _list_returning(self) -> list[str]:
+        """Return as many lost machines as may return. Nothing can stop a majority that never meets the new store."""
+        if self.sim.is_pair:
+            return self._others
+        return self._others[: (len(self.sim.nodes) - 1) // 2]
+
+    def _cycle_power(self, name: str) -> None:
+        self.sim.power_off(name, "power")
+        self.sim.reboot(name)
+
+    # ------------------------------------------------------------------------------------------------------ faults
+
+    def _lose_others(self) -> None:
+        for name in self._others:
+            self._inject(f"{name} loses its power", partial(self.sim.power_off, name, "power"))
+
+    def _strike_power_loss(self) -> None:
+        self._lose_others()
+        self._expect_service()
+
+    def _strike_cut_link(self) -> None:
+        peers = self.sim.nodes[self._survivor].unreachable_peers
+        self._inject("the link between the machines is cut", partial(peers.update, self._others))
+        self._wait_for(lambda: not all(node.powered for node in self.sim.nodes.values()))
+        self._expect_service()
+
+    def _strike_switch_outage(self) -> None:
+        duration_s = self._rng.uniform(*OUTAGE_S)
+        self._inject(f"the only switch is down for {duration_s:.1f} s", partial(self.sim.cut_switch, duration_s))
+        self.sim.run(duration_s + RETURN_S)
+        if off := [name for name, machine in self.sim.machines.items() if not machine.is_on]:
+            self.sim.checker.fail(properties.CALM, f"{off} switched off, although the network has returned")
+        self._expect_service()
+
+    def _strike_stalled_disk(self) -> None:
+        node = self.sim.nodes[self._others[0]]
+        self._inject(f"the disk of {node.name} stalls", partial(node.hanging.add, STATE_DISK))
+        self._expect_service()
+
+    def _strike_full_disk(self) -> None:
+        machine = self.sim.machines[self._others[0]]
+        machine.is_full = True
+        self._inject(f"etcd ends on the full disk of {machine.node.name}", partial(machine.stop_etcd, self.sim.now))
+        self.sim.start_unit(machine, "etcd")
+        self._expect_service()
+
+    def _strike_slow_reboot(self) -> None:
+        sim, [name] = self.sim, self._others
+        usual_s, sim.boot_s = sim.boot_s, self._rng.uniform(*FIRMWARE_S)
+        self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", partial(sim.shut_down, name, "reboot"))
+        self._wait_for(lambda: not sim.nodes[name].powered)
+        firmware_s, sim.boot_s = sim.boot_s, usual_s
+        sim.run(RETURN_S)
+        if not (self.crash or sim.can_reach_store(sim.nodes[self._survivor])):
+            sim.checker.fail(properties.AVAILABILITY, f"the store is down during the planned reboot of {name}")
+        sim.run(firmware_s - RETURN_S)
+        if not (self.crash or sim.machines[name].is_on):
+            sim.checker.fail(properties.CALM, f"{name} was switched off in its firmware")
+
+    def _strike_lost_with_device(self) -> None:
+        self.sim.machines[self._others[0]].has_device = False
+        self._lose_others()
+        self.sim.run(self._rng.uniform(1, RETURN_S))
+        self._recover(self._survivor)
+
+    def _strike_lone_boot(self) -> None:
+        """Let the machine that has taken over fail, too. Then the other one boots, with old data."""
+        self._strike_power_loss()
+        self._survivor, self._others = self._others[0], [self._survivor]
+        self._lose_others()
+        self._inject(f"{self._survivor} boots", partial(self.sim.boot, self._survivor))
+        self.sim.run(self._rng.uniform(1, RETURN_S))
+        self._recover(self._survivor)
+
+    def _strike_lost_majority(self) -> None:
+        if self._rng.random() < 1 / 2:
+            self._inject(f"{self._survivor} is cut off, and falls behind", partial(self.sim.cut, self._survivor))
+            self.sim.run(self._rng.uniform(0.5, RETURN_S))
+        self._lose_others()
+        self.sim.heal(self._survivor)
+        self.sim.run(self._rng.uniform(0.5, RETURN_S))
+        self._recover(self._survivor)
+
+    def _strike_lost_data(self) -> None:
+        name = self._others[0]
+        self._inject(f"{name} fails for good", partial(self.sim.power_off, name, "power"))
+        self._expect_service()
+        self._old_machines = self._others[:1]
+        self._inject("an empty machine takes its place", partial(self.sim.replace_machine, self._others[0]))
+
+    def _strike_lost_all(self) -> None:
+        sim, name, backup = self.sim, self._survivor, self.sim.save_backup()
+        sim.run(self._rng.uniform(1, 3))
+        self._lose_others()
+        self._inject(f"{name} is replaced by an empty machine", partial(sim.replace_machine, name))
+        self._old_machines = self._others
+        self._repeat_command(name, partial(self._confirm, partial(sim.restore, name, backup)))
+        self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore restore`")
+
+    # ---------------------------------------------------------------------------------------------------- operator
+
+    def _recover(self, name: str) -> None:
+        self._old_machines = [other for other in self.sim.nodes if other != name]
+        self._repeat_command(name, partial(self._confirm, partial(self.sim.recover, name)))
+        self._expect(self._is_serving, f"{name} does not serve after `hacore recover`")
+
+    def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
+        for name in self._old_machines:
+            self.sim.power_off(name, "power")
+        return run_command()
+
+    def _repeat_command(self, name: str, run_command: Callable[[], OperatorCommand]) -> None:
+        """Run a command until it succeeds, as its help advises after an interruption."""
+        for _ in range(MAX_ATTEMPTS):
+            self._wait_for(lambda: self.sim.nodes[name].powered)
+            command = run_command()
+            self._wait_for(lambda: not command.process.alive)  # noqa: B023 - called at once
+            if command.has_succeeded or command.process.alive:
+                break
+        if not command.has_succeeded:
+            self.sim.checker.fail(properties.AVAILABILITY, f"the command on {name} does not succeed: {command.error}")
+
+    def _bring_back(self) -> None:
+        """End the faults, and boot the other machines."""
+        sim = self.sim
+        for name, machine in sim.machines.items():
+            sim.heal(name)
+            machine.node.unreachable_peers.clear()
+            machine.node.hanging.clear()
+            machine.has_device, machine.is_full = True, False
+        self._return_old_machines()
+        for name in sim.nodes:
+            sim.boot(name)
+        inviter = next(name for name in sim.nodes if name not in self._old_machines)
+        for name in self._old_machines:
+            if not sim.is_current(sim.machines[name]):
+                self._wait_for(partial(sim.is_current, sim.machines[inviter]))
+                self._repeat_command(name, partial(sim.join, name, inviter))
+        self._await_convergence()
+
+    def _return_old_machines(self) -> None:
+        sim, names = self.sim, [name for name in self._list_returning() if name in self._old_machines]
+        if self.kind == "lost_all":  # as the guide demands
+            for name in sorted({*self._old_machines} - {*names}):
+                sim.replace_machine(name)
+        for name in names:
+            if self._rng.random() < 1 / 2:
+                self._inject(f"{name} is cut off", partial(sim.cut, name))
+            self._inject(f"the power of {name} returns", partial(sim.boot, name))
+        if names:
+            sim.run(RETURN_S)
+        for name in names:
+            sim.heal(name)
+        if names:
+            sim.run(RETURN_S / 2)
+
+    # ------------------------------------------------------------------------------------------------ expectations
+
+    def _wait_for(self, condition: Callable[[], bool], timeout_s: float = PATIENCE_S) -> bool:
+        end_s = self.sim.now + timeout_s
+        while not condition() and self.sim.now < end_s:
+            self.sim.run(POLL_INTERVAL_S)
+        return condition()
+
+    def _expect(self, condition: Callable[[], bool], problem: str) -> None:
+        if not self._wait_for(condition):
+            self.sim.checker.fail(properties.AVAILABILITY, problem)
+
+    def _is_serving(self) -> bool:
+        """Whether all services run, on machines that work, and no step is paused."""
+        operator = self.injector.operator
+        machines = [self.sim.machines[name] for sid in self.services for name in operator.find_nodes(sid)]
+        can_work = all(self.sim.can_reach_store(it.node) and it.has_working_disk for it in machines)
+        is_paused = any(process.paused for it in self.sim.machines.values() for process in it.processes.values())
+        return operator.is_running(*self.services) and can_work and not is_paused
+
+    def _expect_service(self) -> None:
+        """Check that a machine serves without an operator, unless it has lost its power, too."""
+        sim = self.sim
+        self._wait_for(lambda: self._is_serving() or self._is_excused)
+        if self._is_excused and not self._wait_for(self._is_serving, 2 * RETURN_S):
+            name = next((name for name, it in sim.machines.items() if it.is_on and it.has_working_disk), self._survivor)
+            sim.boot(name)
+            self._survivor, self._others = name, [other for other in sim.nodes if other != name]
+            self._recover(name)
+        elif not self._is_serving():
+            is_dark = not any(machine.is_on for machine in sim.machines.values())
+            sim.checker.fail(properties.AVAILABILITY, "both machines are off" if is_dark else "no machine serves")
+
+    def _await_convergence(self) -> None:
+        def has_converged() -> bool:
+            for name, machine in self.sim.machines.items():
+                if not machine.is_on:
+                    self.sim.boot(name)
+            return self._is_serving() and not self.injector.find_problem()
+
+        if not self._wait_for(has_converged):
+            problem = self.injector.find_problem() or "a service is missing"
+            raise ConvergenceError(f"{problem}, long after the last fault (seed {self.sim.seed})")
+
+
+def _is_changing(request: Request[Any]) -> bool:
+    if isinstance(request, requests.CallStore):
+        return isinstance(request.call, Transact)
+    is_routine = isinstance(request, requests.WriteFile) and request.path in {WORKED_FILE, PROBE_FILE}
+    return isinstance(request, CHANGING_REQUESTS) and not is_routine

@@ -1,0 +1,198 @@
+"""etcd with one member per machine, each with its own data. So a member can fall behind, and there can be two stores.
+
+Elections and replication take no time. These quirks of the real etcd are simulated:
+
+- A forced member removes all others, and drops its last write. In a pair, the driver's barrier is that write.
+- A member exits when it meets one that has removed it.
+- In 3.4 and 3.5, a removal reaches the disk only with the next write. A lone member that restarts before has no quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from copy import copy
+from dataclasses import dataclass, field, replace
+
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership.etcd_member import find_host
+from hacore.core.membership.machine_requests import CLIENT_PORT
+from hacore.core.protocol.requests import STATE_DISK, Document
+from hacore_lab.sim.cluster_state import MemoryStore
+from hacore_lab.sim.node_state import Node
+
+
+@dataclass
+class RaftState:
+    """What a member has applied."""
+
+    store: MemoryStore
+    members: Mapping[str, EtcdMember]
+    """By id."""
+    removed: frozenset[str] = frozenset()
+    writes: int = 0
+    overwritten: Mapping[str, Document] = field(default_factory=dict)
+    """The documents that the last write has replaced."""
+    unsynced_removal: EtcdMember | None = None
+
+    def list_voters(self) -> list[EtcdMember]:
+        return [member for member in self.members.values() if not member.is_learner]
+
+    def clone(self) -> RaftState:
+        store = copy(self.store)
+        store.documents = dict(store.documents)
+        return replace(self, store=store)
+
+
+@dataclass(eq=False)
+class RaftLog:
+    """One history of the store. A new cluster and a forced start each begin another one."""
+
+    state: RaftState
+    origin: tuple[RaftLog, int] | None = None
+    """The last log in use from which this one descends, and how many of its writes this one has."""
+    is_confirmed: bool = False
+    """An operator has accepted that it may lack writes."""
+    is_unfinished: bool = False
+    """It was forced, and has not been within reach of others yet."""
+    is_used: bool = False
+    """Daemons have used it."""
+    followers: list[MemberData] = field(default_factory=list)
+    """The members that have all of it."""
+
+    def add_follower(self, data: MemberData) -> MemberData:
+        data.old_state = None
+        self.followers.append(data)
+        return data
+
+    def leave_behind(self, group: list[MemberData]) -> None:
+        """Prepare a change that only these members get."""
+        for data in self.followers:
+            if data not in group:
+                data.old_state = self.state.clone()
+        self.followers = group
+
+
+@dataclass(eq=False)
+class MemberData:
+    """The data directory of a member."""
+
+    id: str
+    log: RaftLog
+    old_state: RaftState | None = None
+    """What the member has, if it has fallen behind."""
+
+    @property
+    def state(self) -> RaftState:
+        return self.old_state or self.log.state
+
+    @property
+    def is_voter(self) -> bool:
+        member = self.state.members.get(self.id)
+        return member is not None and not member.is_learner
+
+    def force(self, *, has_barriers: bool, is_confirmed: bool) -> None:
+        """Begin a new log in which this member is the only one."""
+        old, state = self.log, self.state.clone()
+        if self.old_state is None:
+            old.followers.remove(self)
+            if has_barriers:  # nothing is lost, so the simulated operator keeps the store that is being written
+                state.store, old.state.store = old.state.store, state.store
+        if state.overwritten and not has_barriers:
+            state.store.documents |= state.overwritten
+            state.writes, state.overwritten = state.writes - 1, {}
+        state.removed |= state.members.keys() - {self.id}
+        state.members = {it.id: it._replace(is_learner=False) for it in state.members.values() if it.id == self.id}
+        state.unsynced_removal = None
+        origin = (old, state.writes) if old.is_used else old.origin
+        self.log = RaftLog(state, origin, is_confirmed, is_unfinished=True)
+        self.log.add_follower(self)
+
+
+@dataclass(eq=False)
+class EtcdServer:
+    """The process of etcd on one machine."""
+
+    node: Node
+    address: str
+    authority: int = 0
+    """The number of the machine's certificate authority. Machines with different ones refuse each other."""
+    data: MemberData | None = None
+    """None while the process does not run."""
+    port: int = CLIENT_PORT
+    accepts_peers: bool = True
+
+    def is_linked(self, other: EtcdServer) -> bool:
+        return self.node.can_reach(other.node) and other.node.can_reach(self.node)
+
+    def can_call(self, other: EtcdServer) -> bool:
+        return self.authority == other.authority and self.is_linked(other)
+
+    def is_peer(self, other: EtcdServer) -> bool:
+        return other is self or (self.accepts_peers and other.accepts_peers and self.can_call(other))
+
+    def stop(self) -> None:
+        data, self.data = self.data, None
+        if data and (removed := data.state.unsynced_removal) and len(data.state.list_voters()) == 1:
+            data.log.leave_behind([data])
+            state = data.state
+            state.members, state.removed = {**state.members, removed.id: removed}, state.removed - {removed.id}
+            state.unsynced_removal = None
+
+
+class FakeEtcd:
+    """The servers of all machines."""
+
+    def __init__(self, servers: list[EtcdServer]) -> None:
+        self.servers = servers
+
+    def find_data(self, server: EtcdServer) -> MemberData | None:
+        """Return the data of a server that runs; None also if it exits at each start, because it was removed."""
+        if (data := server.data) is None:
+            return None
+        for other in self.servers:
+            if other.data and data.id in other.data.state.removed and server.is_peer(other):
+                known = [find_host(member.peer_url) for member in data.state.members.values()]
+                if other is server or other.address in known:
+                    return None
+        return data
+
+    def find_quorum(self, server: EtcdServer) -> list[MemberData]:
+        """Return the members that reach the same leader as this server, and let them catch up; none without one."""
+        if server.data is None:
+            return []
+        log = server.data.log
+        working = {
+            it: data
+            for it in self.servers
+            if (data := self.find_data(it)) and data.log is log and STATE_DISK not in it.node.hanging
+        }
+        voters = {member.id for member in log.state.list_voters()}
+        for leader, leading in working.items():
+            group = [data for it, data in working.items() if data.id in log.state.members and leader.is_peer(it)]
+            has_majority = 2 * len(voters & {data.id for data in group}) > len(voters)
+            if has_majority and server.data in group and leading.id in voters and leading.old_state is None:
+                for data in group:
+                    if data.old_state:
+                        log.add_follower(data)
+                return group
+        return []
+
+    def find_serving(self, client: EtcdServer, address: str = "", port: int = CLIENT_PORT) -> list[MemberData]:
+        """Return the quorum that confirms a client's calls to this address; by default to any, its own first."""
+        for server in (client, *self.servers):
+            if server.port == port and address in {"", server.address} and server.data and client.can_call(server):
+                group = self.find_quorum(server)
+                if group and server.data.is_voter:
+                    return group
+        return []
+
+
+def change_members(group: list[MemberData], member: EtcdMember, *, is_removal: bool = False) -> None:
+    """Add, replace or remove a member, with this quorum."""
+    log = group[0].log
+    log.leave_behind(group)
+    state = log.state
+    state.members, state.unsynced_removal = {**state.members, member.id: member}, None
+    if is_removal:
+        state.members = {it.id: it for it in state.members.values() if it != member}
+        state.removed, state.unsynced_removal = state.removed | {member.id}, member

@@ -1,0 +1,180 @@
+"""A simulated machine, and what systemd does with its unit for etcd.
+
+Like the real one, that unit obeys the drop-in as of the last reload, and etcd obeys its files as of its start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, DATA_PARENT, SETTINGS_FILE, UNIT_FILE, find_member
+from hacore.core.membership.machine_requests import CLIENT_PORT
+from hacore.core.protocol import properties
+from hacore.core.protocol.locks import heartbeat_key, is_switched_off
+from hacore.core.protocol.requests import STATE_DISK
+from hacore_lab.sim.cluster_state import MemoryStore
+from hacore_lab.sim.members.fake_disk import FakeDisk
+from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator_control import SimulatorControl
+
+ETCD_START_S = (0.5, 1.7)
+ETCD_RESTART_S = 2.0
+
+
+@dataclass(eq=False)
+class SimMachine:
+    """A node with its disk, its units, and its processes other than the daemons."""
+
+    node: Node
+    server: EtcdServer
+    disk: FakeDisk = field(default_factory=FakeDisk)
+    enabled_units: set[str] = field(default_factory=set)
+    etcd_drop_in: dict[str, str] = field(default_factory=dict)
+    etcd_job: int = 0
+    """The number of the start of etcd that is in progress, or has succeeded; 0 while the unit is stopped."""
+    processes: dict[str, SimProcess] = field(default_factory=dict)
+    """By kind: ``takeover``, ``node`` until the daemons start, and an operator's ``command``."""
+    lock_owner: SimProcess | None = None
+    log: RaftLog | None = None
+    """The store that the daemons of this boot use, unless hacore was stopped since."""
+    has_written: bool = False
+    """A daemon has written to the store since the node booted."""
+    is_confirmed: bool = False
+    """An operator has confirmed here that all others are off, and the resulting store is not in use yet."""
+    booted_s: float = 0.0
+    left_s: float = 0.0
+    """When the member was last within reach of the others."""
+    firmware_job: int = 0
+    """Not 0 during a reboot: nothing runs, but the device reports on."""
+    has_device: bool = True
+    """False: the fence device that switches this machine does not answer."""
+    has_seen_peer_on: bool = False
+    """The device of the other machine has reported on since this one booted."""
+    is_full: bool = False
+    """The disk takes no new file."""
+    ignores_stops: bool = False
+    """etcd ends only by SIGKILL."""
+
+    @property
+    def is_on(self) -> bool:
+        return self.node.powered or bool(self.firmware_job)
+
+    @property
+    def is_stalled(self) -> bool:
+        return STATE_DISK in self.node.hanging
+
+    @property
+    def has_working_disk(self) -> bool:
+        return not (self.is_stalled or self.is_full)
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the member is the only one that votes, according to its data."""
+        data = self.disk.files.get(DATA_DIRECTORY)
+        return isinstance(data, MemberData) and [it.id for it in data.state.list_voters()] == [data.id]
+
+    def reload_units(self) -> None:
+        self.etcd_drop_in = _parse(self.disk.read(UNIT_FILE))
+
+    def stop_etcd(self, now_s: float) -> None:
+        self.etcd_job = 0
+        self.kill_etcd(now_s)
+
+    def kill_etcd(self, now_s: float) -> None:
+        if self.server.data and self.server.accepts_peers:
+            self.left_s = now_s
+        self.server.stop()
+
+
+def _parse(text: str) -> dict[str, str]:
+    return dict(line.partition("=")[::2] for line in text.splitlines())
+
+
+class EtcdUnits:
+    """Starts etcd on the machines."""
+
+    def __init__(self, sim: SimulatorControl, etcd: FakeEtcd, machines: Collection[SimMachine]) -> None:
+        self._sim, self._etcd, self._machines = sim, etcd, machines
+
+    def start(self, machine: SimMachine) -> None:
+        """Begin a start, unless the unit is active, or its condition fails."""
+        if machine.etcd_job or machine.etcd_drop_in.get("ConditionPathExists", "!")[1:] in machine.disk.files:
+            return
+        job = machine.etcd_job = self._sim.next_number()
+        extra_file = machine.etcd_drop_in.get("EnvironmentFile", "-")[1:]
+        settings = _parse(machine.disk.read(SETTINGS_FILE)) | _parse(machine.disk.read(extra_file))
+
+        def launch() -> None:
+            if machine.etcd_job == job and not (machine.has_working_disk and self._launch(machine, settings)):
+                self._sim.schedule(ETCD_RESTART_S, restart)
+
+        def restart() -> None:
+            if machine.etcd_job == job:
+                machine.etcd_job = 0
+                if machine.etcd_drop_in.get("Restart") == "always":
+                    self.start(machine)
+
+        self._sim.schedule(self._sim.rng.uniform(*ETCD_START_S), launch)
+
+    def _launch(self, machine: SimMachine, settings: dict[str, str]) -> bool:
+        """Return whether etcd runs now."""
+        if "ETCD_NAME" not in settings:
+            return False
+        server, is_forced = machine.server, settings.get("ETCD_FORCE_NEW_CLUSTER") == "true"
+        server.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT
+        server.accepts_peers = bool(settings["ETCD_PEER_TRUSTED_CA_FILE"])
+        data = machine.disk.files.get(DATA_DIRECTORY) or self._create_data(machine, settings, is_forced=is_forced)
+        if not isinstance(data, MemberData):
+            return False
+        if is_forced:
+            self._sim.log(machine.node.name, "etcd is FORCED to continue alone")
+            self._check_power_off(machine)
+            data.force(has_barriers=bool(data.state.store[PAIR_KEY].value), is_confirmed=machine.is_confirmed)
+        if data.log.is_unfinished and (server.accepts_peers or server.port == CLIENT_PORT):
+            self._check_finished(machine, data.log)
+        server.data = data
+        return True
+
+    def _check_power_off(self, machine: SimMachine) -> None:
+        for other in self._machines:
+            is_missed = other is not machine and other.node.powered and other.booted_s < machine.left_s
+            if is_missed and not machine.is_confirmed:
+                text = f"{machine.node.name} takes over, but {other.node.name} was not off after it could last reach it"
+                self._sim.checker.fail(properties.TRUE_CONFIRMATION, text)
+
+    def _check_finished(self, machine: SimMachine, log: RaftLog) -> None:
+        snapshot, name = log.state.store.read((MEMBERS, heartbeat_key(""))), machine.node.name
+        if not all(is_switched_off(snapshot, other) for other in members_of(snapshot) if other != name):
+            self._sim.checker.fail(properties.FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
+        log.is_unfinished = False
+
+    def _create_data(self, machine: SimMachine, settings: dict[str, str], *, is_forced: bool) -> MemberData | None:
+        """Create a cluster, or join one that has added this member and has never seen it."""
+        named = {"name": settings["ETCD_NAME"], "client_url": settings["ETCD_ADVERTISE_CLIENT_URLS"]}
+        if is_forced or settings["ETCD_INITIAL_CLUSTER_STATE"] == "new":
+            own = EtcdMember(self.make_id(), peer_url=settings["ETCD_LISTEN_PEER_URLS"], is_learner=False, **named)
+            log = RaftLog(RaftState(MemoryStore(), {own.id: own}), is_confirmed=machine.is_confirmed)
+        else:
+            group = self._etcd.find_serving(machine.server)
+            added = group and find_member(list_members(group), machine.server.address)
+            if not added or added.name:
+                return None
+            own, log = added._replace(name=named["name"], client_url=named["client_url"]), group[0].log
+            change_members(group, own)
+        data = log.add_follower(MemberData(own.id, log))
+        machine.disk.change({DATA_DIRECTORY: data})
+        machine.disk.sync(DATA_PARENT)
+        return data
+
+    def make_id(self) -> str:
+        return f"id{self._sim.next_number()}"
+
+
+def list_members(group: Iterable[MemberData]) -> list[EtcdMember]:
+    """Return the members according to the first of these."""
+    return list(next(iter(group)).state.members.values())

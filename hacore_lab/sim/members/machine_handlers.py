@@ -1,0 +1,342 @@
+"""Answers the requests of :mod:`hacore.core.membership` on a simulated machine, as the real host does.
+
+A handler that takes time is a generator, and waits with :class:`Wait`. An effect that would outlast its process, such
+as a job of systemd or a power-off, is scheduled as an event.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Any, TypeVar
+
+from hacore.core.daemons.takeover import QueryPeerPower
+from hacore.core.errors import HacoreError, OperationFailedError, StoreError
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.evidence.reset import explain_doubtful_switch
+from hacore.core.membership import machine_requests as requests
+from hacore.core.membership.etcd_member import find_host, find_member, format_url
+from hacore.core.protocol.requests import (
+    WORKED_FILE,
+    Clock,
+    Committed,
+    Conflict,
+    Handlers,
+    Read,
+    RequestGenerator,
+    RowFired,
+    Transact,
+)
+from hacore_lab.sim.members.fake_disk import VOLATILE
+from hacore_lab.sim.members.fake_etcd import FakeEtcd, MemberData, change_members
+from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine, list_members
+from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S
+from hacore_lab.sim.node_state import STORE_TIMEOUT
+from hacore_lab.sim.simulator import Simulator
+
+A = TypeVar("A")
+
+POLL_INTERVAL_S = 0.25
+SYNC_S, STOP_S = 0.01, 0.1
+PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
+
+
+@dataclass
+class Wait(requests.MachineRequest[None]):
+    """Time passes within a call."""
+
+    duration_s: float
+
+
+class MachineControl(Simulator, ABC):
+    """The simulator, as far as the handlers depend on it."""
+
+    machines: dict[str, SimMachine]
+    etcd: FakeEtcd
+    etcd_units: EtcdUnits
+    are_devices_cut: bool
+    """Whether the network of the fence devices is down."""
+    power_lag_s: tuple[float, float]
+    """The shortest and the longest time from a device's command to the loss of power."""
+
+    @abstractmethod
+    def start_unit(self, machine: SimMachine, unit: str) -> None:
+        """Begin the start of a unit, unless it is active."""
+
+    @abstractmethod
+    def stop_daemons(self, machine: SimMachine) -> bool:
+        """Continue the stop of hacore.service, and return whether it has ended."""
+
+    @abstractmethod
+    def switch_off(self, machine: SimMachine) -> None:
+        """Cut the power, as a fence device does."""
+
+    @abstractmethod
+    def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
+        """Apply a transaction of the steps, with this quorum."""
+
+
+class MachineHandlers:
+    """Answers the requests of one process."""
+
+    def __init__(self, sim: MachineControl, machine: SimMachine) -> None:
+        self._sim, self._machine, self._server = sim, machine, machine.server
+        self.ping_authority: int | None = None
+        """The cluster whose key for pings the process has, if that is not the machine's."""
+        self._target: SimMachine | None = None
+        """The machine whose device is monitored."""
+        self._last_row = ""
+        endpoints = [format_url(it.server.address, requests.CLIENT_PORT) for it in sim.machines.values()]
+        self.handlers: Handlers = {
+            requests.ReadFile: lambda it: machine.disk.read(it.path),
+            requests.HasPath: lambda it: it.path.removesuffix("/member/wal") in machine.disk.files,
+            requests.WriteFile: lambda it: self._change_files({it.path: it.text}),
+            requests.RemovePath: lambda it: self._change_files({it.path: None}),
+            requests.RenamePath: self._rename,
+            requests.MakeDirectory: lambda _: None,
+            requests.SyncDirectory: self._sync,
+            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints),
+            requests.Systemctl: self._run_systemctl,
+            requests.Pause: lambda it: iter(Wait(it.duration_s)),
+            requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
+            requests.CallStore: self._call_store,
+            requests.RecordCommand: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
+            requests.AskMembers: self._ask_members,
+            requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
+            requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
+            requests.PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
+            requests.RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
+            requests.FindListening: self._find_listening,
+            requests.PingNodes: self._ping_nodes,
+            requests.HasCarrier: lambda _: not machine.node.cut_off,
+            requests.MonitorDevices: self._monitor_devices,
+            QueryPeerPower: self._query_power,
+            requests.SwitchOff: self._switch_off,
+        }
+
+    def run(self, steps: RequestGenerator[A]) -> RequestGenerator[A]:
+        """Answer all requests of the steps. The simulator sees each request first, and may end the process there."""
+        resume: Callable[[Any], Any] = steps.send
+        answer: Any = None
+        while True:
+            try:
+                request = resume(answer)
+            except StopIteration as end:
+                result: A = end.value
+                return result
+            resume, answer = steps.send, None
+            if isinstance(request, RowFired):
+                is_new, self._last_row = request.row != self._last_row, request.row
+                if is_new:  # an idle round would fill the log
+                    yield request
+            elif isinstance(request, Clock | Wait):
+                answer = yield request
+            else:
+                yield request
+                try:
+                    answer = self.handlers[type(request)](request)
+                    if isinstance(answer, Generator):
+                        answer = yield from answer
+                except (HacoreError, OSError) as problem:
+                    if isinstance(problem, AssertionError):  # a violation ends the run, not the step
+                        raise
+                    resume, answer = steps.throw, problem
+
+    def wait_for(self, find: Callable[[], A], timeout_s: float = inf) -> RequestGenerator[A]:
+        """Return the first result that is true; after the timeout, the last one."""
+        give_up_s = self._sim.unskipped_s + timeout_s
+        while not (found := find()) and self._sim.unskipped_s < give_up_s:
+            yield Wait(min(POLL_INTERVAL_S, give_up_s - self._sim.unskipped_s + SYNC_S))
+        return found
+
+    # --------------------------------------------------------------------------------------------- files and units
+
+    def _change_files(self, contents: dict[str, object]) -> RequestGenerator[None]:
+        if not all(path.startswith(VOLATILE) for path in contents):
+            yield from self._wait_for_disk()
+            if self._machine.is_full and any(isinstance(content, str) for content in contents.values()):
+                raise OSError("No space left on device")
+        self._machine.disk.change(contents)
+
+    def _wait_for_disk(self) -> RequestGenerator[None]:
+        yield Wait(SYNC_S)
+        yield from self.wait_for(lambda: not self._machine.is_stalled)
+
+    def _rename(self, request: requests.RenamePath) -> RequestGenerator[None]:
+        files = self._machine.disk.files
+        if request.path not in files or request.new_path in files:
+            raise OSError(f"cannot rename {request.path}")
+        yield from self._change_files({request.path: None, request.new_path: files[request.path]})
+
+    def _sync(self, request: requests.SyncDirectory) -> RequestGenerator[None]:
+        yield from self._wait_for_disk()
+        self._machine.disk.sync(request.path)
+
+    def _run_systemctl(self, request: requests.Systemctl) -> RequestGenerator[bool]:
+        sim, machine = self._sim, self._machine
+        match request.words:
+            case ["daemon-reload"]:
+                machine.reload_units()
+            case ["enable", unit]:
+                machine.enabled_units.add(unit)
+            case ["stop", "hacore"]:
+                return (yield from self.wait_for(partial(sim.stop_daemons, machine)))
+            case ["stop", "etcd"]:
+                return (yield from self._stop_etcd(request.timeout_s or inf))
+            case ["kill", "--signal=KILL", "etcd"]:
+                machine.kill_etcd(sim.now)
+            case ["start" | "restart" as verb, "etcd"]:
+                if verb == "restart":
+                    yield from self._stop_etcd(inf)
+                sim.start_unit(machine, "etcd")
+                # etcd is ready once it has a leader. A start whose condition has failed succeeds at once.
+                is_ready = yield from self.wait_for(
+                    lambda: not machine.etcd_job or sim.etcd.find_quorum(machine.server), UNIT_TIMEOUT_S
+                )
+                return bool(is_ready)
+            case ["start", *_, unit]:
+                sim.start_unit(machine, unit)
+            case _:
+                raise NotImplementedError(f"systemctl {request.words} is not simulated")
+        return True
+
+    def _stop_etcd(self, timeout_s: float) -> RequestGenerator[bool]:
+        machine = self._machine
+        yield Wait(STOP_S)
+        can_end = yield from self.wait_for(
+            lambda: not (machine.server.data and (machine.ignores_stops or machine.is_stalled)), timeout_s
+        )
+        if can_end:
+            machine.stop_etcd(self._sim.now)
+        return can_end
+
+    # -------------------------------------------------------------------------------------------------------- etcd
+
+    def _find_serving(self, address: str, port: int = requests.CLIENT_PORT) -> list[MemberData]:
+        node = self._machine.node
+        if node.store_fails or node.store_refuses or node.loses_answers:
+            return []
+        return self._sim.etcd.find_serving(self._server, address, port)
+
+    def _call_store(self, request: requests.CallStore[Any]) -> RequestGenerator[object]:
+        yield Wait(self._sim.latency_s)
+        if not (group := self._find_serving(request.address, request.port)):
+            is_refused = request.address == self._server.address and not self._sim.etcd.find_data(self._server)
+            yield Wait(0.0 if is_refused else request.timeout_s)
+            return STORE_TIMEOUT
+        if isinstance(request.call, Read):
+            return group[0].state.store.read(request.call.prefixes)
+        assert isinstance(request.call, Transact)
+        return self._sim.write_through(group, request.call)
+
+    def _ask_members(self, request: requests.AskMembers) -> RequestGenerator[list[EtcdMember]]:
+        server = next((it for it in self._sim.etcd.servers if it.address == request.address), None)
+        if server is None:
+            return []
+        is_reached = server.node.powered and self._server.is_linked(server)
+        yield Wait(self._sim.latency_s if is_reached else CONNECT_TIMEOUT_S)
+        # A forced member has no authority for its peers, but still shows its list.
+        data = self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
+        return list_members([data]) if data else []
+
+    def _administer(self, endpoints: list[str], work: Callable[[list[MemberData]], A | None]) -> RequestGenerator[A]:
+        """Try the work again and again, until it returns something."""
+
+        def attempt() -> A | None:
+            group = next(filter(None, (self._find_serving(find_host(url)) for url in endpoints)), None)
+            return work(group) if group else None
+
+        yield Wait(self._sim.latency_s)
+        if not (result := (yield from self.wait_for(attempt, ADMIN_TIMEOUT_S))):
+            raise StoreError("cannot list or change etcd's members")
+        return result
+
+    def _add_learner(self, peer_url: str, group: list[MemberData]) -> list[EtcdMember]:
+        if not find_member(list_members(group), find_host(peer_url)):
+            for abandoned in [member for member in list_members(group) if member.is_learner]:
+                change_members(group, abandoned, is_removal=True)
+            change_members(group, EtcdMember(self._sim.etcd_units.make_id(), "", peer_url, "", is_learner=True))
+        return list_members(group)
+
+    # ---------------------------------------------------------------------------------------------- other machines
+
+    def _list_reached(self) -> list[SimMachine]:
+        others = (it for it in self._sim.machines.values() if it is not self._machine)
+        return [it for it in others if it.node.powered and self._server.is_linked(it.server)]
+
+    def _find_listening(self, request: requests.FindListening) -> RequestGenerator[list[str]]:
+        servers = [it.server for it in self._list_reached() if it.server.data]
+        yield Wait(CONNECT_TIMEOUT_S)
+        return [server.address for server in servers if server.address in request.addresses]
+
+    def _ping_nodes(self, _: requests.PingNodes) -> RequestGenerator[dict[str, float]]:
+        authority = self._server.authority if self.ping_authority is None else self.ping_authority
+        answering = {}
+        for other in self._list_reached():
+            if (crm := other.node.daemons.get("crm")) and not crm.paused and other.server.authority == authority:
+                now_s = self._sim.read_clock(other.node)
+                answering[other.node.name] = now_s - float(other.disk.read(WORKED_FILE) or now_s)
+        yield Wait(self._sim.latency_s if answering else PING_TIMEOUT_S)
+        return answering
+
+    # ----------------------------------------------------------------------------------------------- fence devices
+
+    def _is_device_reached(self) -> bool:
+        return self._target is not None and self._target.has_device and not self._sim.are_devices_cut
+
+    def _reach_device(self, timeout_s: float) -> RequestGenerator[str]:
+        """Return the behaviour of the device; "" if it fails. An agent's call hangs until the network returns."""
+        behaviour = self._sim.rng.choice(self._sim.handler.fence_devices.behaviours)
+        yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
+        if behaviour == "fails":
+            return ""
+        is_reached = yield from self.wait_for(lambda: behaviour != "hangs" and self._is_device_reached(), timeout_s)
+        return behaviour if is_reached else ""
+
+    def _monitor_devices(self, request: requests.MonitorDevices) -> None:
+        self._target = self._sim.machines.get(request.target) if request.levels else None
+        if self._target and self._target.is_on and self._is_device_reached():
+            self._machine.has_seen_peer_on = True
+
+    def _explain_doubt(self, *, was_off: bool) -> str:
+        if was_off and not self._machine.has_seen_peer_on:
+            return "the device has not reported on"
+        return explain_doubtful_switch(self._sim.handler.fence_devices.device, was_off=was_off)
+
+    def _query_power(self, _: QueryPeerPower) -> RequestGenerator[frozenset[str]]:
+        if not self._target or not (yield from self._reach_device(QUERY_TIMEOUT_S)):
+            return frozenset()
+        state = "on" if self._target.is_on else "off"
+        yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
+        return frozenset() if self._explain_doubt(was_off=state == "off") else frozenset([state])
+
+    def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[None]:
+        sim, target = self._sim, self._target
+        if not target or not (behaviour := (yield from self._reach_device(QUERY_TIMEOUT_S))):
+            raise OperationFailedError("the fence device does not answer")
+        if doubt := self._explain_doubt(was_off=not target.is_on):
+            raise OperationFailedError(doubt)
+        if target.is_on:
+            sim.log(self._machine.node.name, f"sends the command to switch {target.node.name} off")
+            lag_s = sim.rng.uniform(0, MAX_LATE_S) if behaviour == "late" else sim.rng.uniform(*sim.power_lag_s)
+            sim.schedule(lag_s, partial(sim.switch_off, target))
+        if not (yield from self.wait_for(lambda: self._is_device_reached() and not target.is_on, request.timeout_s)):
+            raise OperationFailedError("switched off, but the status is on")
+        yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
+
+
+def _promote(peer_url: str, group: list[MemberData]) -> bool:
+    member = find_member(list_members(group), find_host(peer_url))
+    if member is None or member.id not in {data.id for data in group}:
+        return member is not None and not member.is_learner
+    change_members(group, member._replace(is_learner=False))
+    return True
+
+
+def _remove(member_id: str, group: list[MemberData]) -> bool:
+    if member := group[0].state.members.get(member_id):
+        change_members(group, member, is_removal=True)
+    return True

@@ -1,0 +1,416 @@
+"""Simulate machines that each have a member of the store: a pair, or more machines after a disaster.
+
+The takeover daemon, `hacore recover`, `hacore restore` and `hacore join` run their real steps, over a fake systemd,
+disk and etcd. The daemons use whichever store their machine reaches. The run fails if
+
+- they use a store that another one has superseded (OneStore);
+- they use a store that lacks confirmed writes, unless an operator has accepted that, they have started since, and no
+  replica counts as current (NoLostWrite);
+- a forced member is within reach before its confirmations are written (ForcedInPrivate);
+- a node is confirmed to be off that has used the store since it booted, or a member is forced without an operator
+  although its peer was not off after it last ran (TrueConfirmation).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from hacore.core.daemons.takeover import QueryPeerPower, Takeover
+from hacore.core.documents.node_reports import read_current, record_key
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, STATUS
+from hacore.core.errors import HacoreError, RefusedError
+from hacore.core.evidence.observations import EtcdMember
+from hacore.core.membership import etcd_member, recovery
+from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
+from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps, refuse_second_store
+from hacore.core.membership.unit_control import start_unit
+from hacore.core.protocol import properties
+from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.requests import JSON, Committed, Conflict, RequestGenerator, Transact, Votes
+from hacore_lab.sim.cluster_state import MemoryStore
+from hacore_lab.sim.members.fake_disk import FakeDisk
+from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState
+from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine
+from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
+from hacore_lab.sim.node_links import MAX_SWITCH_S, fencing_setting
+from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
+from hacore_lab.sim.simulator import RESTART_DELAY_S
+from hacore_lab.table_stepper import use_table_stepper
+
+Program = Callable[[MachineHandlers], RequestGenerator[Any]]
+
+
+@dataclass
+class OperatorCommand:
+    """A command that an operator has typed. It has neither succeeded nor failed if its process was killed."""
+
+    process: SimProcess
+    has_succeeded: bool = False
+    error: str = ""
+
+
+@dataclass
+class SimBackup:
+    """The documents of `hacore backup`, and the number of their cluster's certificate authority."""
+
+    documents: Mapping[str, JSON]
+    authority: int
+
+
+class MachineSimulator(MachineControl):
+    """A simulator whose nodes hold the store. Two nodes, the default, are a pair with fence devices."""
+
+    def __init__(self, seed: int, **options: Any) -> None:
+        super().__init__(seed, **{"nodes": PAIR_SIZE, **options})
+        self.machines = {
+            name: SimMachine(node, EtcdServer(node, f"10.0.0.{number}"))
+            for number, (name, node) in enumerate(self.nodes.items(), 1)
+        }
+        self.is_pair, self._tables = len(self.nodes) == PAIR_SIZE, options.get("tables")
+        self.etcd = FakeEtcd([machine.server for machine in self.machines.values()])
+        self.etcd_units = EtcdUnits(self, self.etcd, self.machines.values())
+        self.are_devices_cut, self.power_lag_s = False, (0.0, MAX_SWITCH_S)
+        self.unsynced_loss_probability = 0.7
+        self.newest_log = self._create_members()
+        """The last store that daemons have begun to use."""
+        if self.is_pair:
+            self.required_settings = {"fencing": fencing_setting(self.nodes)}
+        seen_only = (*MachineRequest.__subclasses__(), QueryPeerPower)
+        self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
+
+    def _create_members(self) -> RaftLog:
+        """Set the machines up as `hacore create` and `hacore join` leave them."""
+        members: dict[str, EtcdMember] = {}
+        log = RaftLog(RaftState(self.store, members), is_used=True)
+        for name, machine in self.machines.items():
+            peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
+            members[name] = EtcdMember(name, name, peer_url, client_url, is_learner=False)
+            settings = etcd_member.format_settings(name, machine.server.address, dict.fromkeys(self.nodes, peer_url))
+            machine.disk = FakeDisk(
+                {
+                    etcd_member.SETTINGS_FILE: etcd_member.HEADING + settings,
+                    etcd_member.UNIT_FILE: etcd_member.UNIT_SETTINGS,
+                    etcd_member.DATA_DIRECTORY: log.add_follower(MemberData(name, log)),
+                }
+            )
+            machine.enabled_units = {"etcd", *self._list_own_units()}
+        return log
+
+    def _list_own_units(self) -> list[str]:
+        return ["hacore-takeover", "hacore"] if self.is_pair else ["hacore"]
+
+    def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
+        if self.is_pair:
+            self.write(PAIR_KEY, True)
+        super().start_cluster(services, **self.required_settings | settings)
+
+    def find_store_problem(self) -> str:
+        lagging = [name for name, machine in self.machines.items() if not self.is_current(machine)]
+        return f"the members of {lagging} are not current" if lagging else ""
+
+    def is_current(self, machine: SimMachine) -> bool:
+        """Whether the member confirms calls to the newest store; in a pair, also whether that is noted."""
+        group = self.etcd.find_serving(machine.server, machine.server.address)
+        is_noted = CURRENT_FILE in machine.disk.files or not self.is_pair
+        return is_noted and bool(group) and group[0].state.store is self.store
+
+    def describe_store(self) -> object:
+        """Return the state of the members; or the time, while a daemon counts the silence of its peer."""
+        is_armed = not (self.store[STATUS].value or {}).get("disarm")
+        for machine in self.machines.values():
+            if is_armed and CURRENT_FILE in machine.disk.files and not self.is_current(machine):
+                return self.now
+        return [(it.is_alone, it.server.data, {*it.disk.files}) for it in self.machines.values()]
+
+    # ------------------------------------------------------------------------------------------------------- store
+
+    def _find_group(self, node: Node) -> list[MemberData]:
+        """Return the quorum that confirms the calls of the node's daemons."""
+        if machine := self.machines.get(node.name):
+            return [] if node.store_fails else self.etcd.find_serving(machine.server)
+        return next(filter(None, map(self._find_group, self.nodes.values())), [])  # for a clone
+
+    def can_reach_store(self, node: Node) -> bool:
+        return bool(self._find_group(node))
+
+    def find_store(self, node: Node) -> MemoryStore:
+        group = self._find_group(node)
+        return group[0].state.store if group else self.store
+
+    def count_votes(self) -> Votes:
+        voters = [member.name for member in self.newest_log.state.list_voters()]
+        return Votes(len(voters), {name: 1 for name in voters if self.etcd.find_quorum(self.machines[name].server)})
+
+    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
+        if process is None:
+            return super().commit(process, request, token)
+        machine, group = self.machines[process.node.name], self._find_group(process.node)
+        if group and process.alive:
+            self._use_log(machine, group[0].log)
+            machine.has_written = True
+        elif not group:  # the transaction was on its way when the quorum ended
+            if machine.log is None or machine.log.state.store is not self.store:
+                return Conflict("")
+            group = machine.log.followers
+        return self._apply(group, request, partial(super().commit, process, request, token))
+
+    def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
+        for name, machine in self.machines.items():
+            if SWITCHED_OFF in (request.writes.get(heartbeat_key(name)) or ()) and machine.has_written:
+                self.checker.fail(properties.TRUE_CONFIRMATION, f"{name} runs, and has used the store")
+        return self._apply(group, request, partial(super().commit, None, request))
+
+    def _apply(
+        self, group: list[MemberData], request: Transact, commit: Callable[[], Committed | Conflict]
+    ) -> Committed | Conflict:
+        """Apply a transaction. ``commit`` does that for the store that the checker and the operator see."""
+        log = group[0].log
+        log.leave_behind(group)
+        state = log.state
+        state.overwritten, state.unsynced_removal = {key: state.store[key] for key in request.writes}, None
+        state.writes += 1
+        return commit() if state.store is self.store else state.store.transact(request.checks, request.writes)
+
+    def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
+        """Check that the machine's daemons may use this store."""
+        name, newest = machine.node.name, self.newest_log
+        if log.is_used and log is not newest:
+            self.checker.fail(properties.ONE_STORE, f"{name} serves a store that another one has superseded")
+        elif not log.is_used:
+            if log.origin != (newest, newest.state.writes):
+                self.checker.on_writes_lost()
+                if problem := self._explain_loss(machine, log):
+                    self.checker.fail(properties.NO_LOST_WRITE, f"the store of {name} lacks writes, but {problem}")
+            self.newest_log, log.is_used = log, True
+            self.store = self.services.store = log.state.store
+            for each in self.machines.values():
+                each.is_confirmed = False
+        machine.log = log
+
+    def _explain_loss(self, machine: SimMachine, log: RaftLog) -> str:
+        snapshot = log.state.store.read((record_key(""),))
+        if not log.is_confirmed:
+            return "no operator has accepted that"
+        if machine.log:
+            return "its daemons have used the lost ones"
+        if any(read_current(snapshot, key.removeprefix(record_key(""))) for key in snapshot.documents):
+            return "a replica still counts as current"
+        return ""
+
+    # ---------------------------------------------------------------------------------------------------- machines
+
+    def boot(self, name: str) -> None:
+        machine = self.machines[name]
+        if not (machine.node.powered or machine.node.is_defective):
+            machine.firmware_job, machine.booted_s = 0, self.now
+            machine.reload_units()
+            super().boot(name)
+            for unit in sorted(machine.enabled_units - {"hacore"}):
+                self.start_unit(machine, unit)
+
+    def reboot(self, name: str) -> None:
+        machine = self.machines[name]
+        job = machine.firmware_job = self.next_number()
+        self.schedule(self.boot_s, lambda: self.boot(name) if machine.firmware_job == job else None)
+
+    def power_off(self, name: str, reason: str) -> None:
+        machine = self.machines[name]
+        super().power_off(name, reason)
+        for process in machine.processes.values():
+            process.alive = False
+        machine.processes.clear()
+        machine.stop_etcd(self.now)
+        machine.log, machine.firmware_job = None, 0
+        machine.has_written = machine.has_seen_peer_on = False
+        is_orderly = reason in {"reboot", "shutdown"}
+        machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
+
+    def switch_off(self, machine: SimMachine) -> None:
+        if machine.is_on:
+            self.log(machine.node.name, "is switched off by its device")
+            self.power_off(machine.node.name, "fencing device")
+            self.power_on_later(machine.node.name)
+
+    def cut_switch(self, duration_s: float) -> None:
+        """Cut all machines off from each other and from the fence devices, for this time."""
+
+        def set_cut(*, is_cut: bool) -> None:
+            self.are_devices_cut = is_cut
+            for node in self.nodes.values():
+                node.cut_off = is_cut
+
+        set_cut(is_cut=True)
+        self.schedule(duration_s, partial(set_cut, is_cut=False))
+
+    def replace_machine(self, name: str) -> None:
+        """Put an empty machine in the place of this one, and boot it."""
+        self.power_off(name, "power")
+        machine = self.machines[name]
+        machine.disk, machine.enabled_units, machine.server.authority = FakeDisk(), set(), -self.next_number()
+        self.boot(name)
+
+    def start_unit(self, machine: SimMachine, unit: str) -> None:
+        if unit == "etcd":
+            self.etcd_units.start(machine)
+        elif unit == "hacore-takeover":
+            self._spawn(machine, "takeover", partial(self._watch_peer, machine))
+        elif not machine.node.daemons:
+            self._spawn(machine, "node", partial(self._start_node, machine))
+
+    def _start_daemons(self, node: Node) -> None:
+        if "hacore" in self.machines[node.name].enabled_units:
+            self.start_unit(self.machines[node.name], "hacore")
+
+    def stop_daemons(self, machine: SimMachine) -> bool:
+        node = machine.node
+        if waiting := machine.processes.pop("node", None):
+            waiting.alive = False
+        for kind in ("lrm", "crm"):
+            if kind in node.daemons:
+                if kind not in node.disabled_daemons:
+                    self.disable_daemon(node.name, kind)
+                return False
+        if mux := node.daemons.get("mux"):
+            if mux.machine.deadlines:
+                return False
+            self._remove_process(mux)
+        machine.log = None
+        return True
+
+    # --------------------------------------------------------------------------------------------------- processes
+
+    def _spawn(self, machine: SimMachine, kind: str, program: Program) -> None:
+        if machine.node.powered and kind not in machine.processes:
+            handlers = MachineHandlers(self, machine)
+            process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine.node, None)
+            process.generator = program(handlers)
+            self.schedule(self.latency_s, partial(self.answer, process, None))
+
+    def _wait(self, process: SimProcess, request: Wait) -> object:
+        self.schedule(request.duration_s, partial(self.answer, process, None))
+        return ANSWER_LATER
+
+    def kill(self, process: SimProcess) -> None:
+        machine = self.machines[process.node.name]
+        if process not in machine.processes.values():
+            super().kill(process)
+            return
+        self.log(process, "KILLED")
+        self.finish(process, None)
+        if unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
+            boot = machine.node.boot_number
+            restart = partial(self.start_unit, machine, unit)
+            self.schedule(RESTART_DELAY_S, lambda: restart() if machine.node.boot_number == boot else None)
+
+    def finish(self, process: SimProcess, result: Any) -> None:
+        if process in (processes := self.machines[process.node.name].processes).values():
+            processes.pop(process.kind).alive = False
+        else:
+            super().finish(process, result)
+
+    def _lock_member(
+        self, machine: SimMachine, kind: str, host: MachineHandlers, steps: RequestGenerator[None]
+    ) -> RequestGenerator[None]:
+        """Run the steps while the process of this kind has the lock. The wait fits into the gap between rounds."""
+        while machine.lock_owner and machine.lock_owner.alive:
+            yield Wait(ROUND_S / 20)
+        machine.lock_owner = machine.processes[kind]
+        try:
+            yield from host.run(steps)
+        except HacoreError:
+            machine.lock_owner = None
+            raise
+        machine.lock_owner = None
+
+    def _make_takeover(self) -> Takeover:
+        return use_table_stepper(Takeover(self._tables))
+
+    def _watch_peer(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+        """Run `hacore takeover`."""
+        steps = TakeoverSteps(machine.node.name, machine.server.address, self._make_takeover())
+        while True:
+            began_s = self.unskipped_s
+            yield from self._lock_member(machine, "takeover", host, steps.run_round())
+            yield Wait(max(ROUND_S / 10, began_s + ROUND_S - self.unskipped_s))
+
+    def _start_node(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+        """Run `hacore node` up to the start of the daemons. systemd repeats that after each error."""
+        while True:
+            yield from host.wait_for(partial(self.can_reach_store, machine.node))
+            try:
+                if self.is_pair:
+                    yield from host.run(refuse_second_store())
+            except RefusedError:
+                yield Wait(RESTART_DELAY_S)
+                continue
+            if (group := self._find_group(machine.node)) and group[0].state.store[MEMBERS].revision:
+                break
+            yield Wait(RESTART_DELAY_S)
+        self._use_log(machine, group[0].log)
+        machine.node.disabled_daemons.clear()
+        super()._start_daemons(machine.node)
+
+    # ----------------------------------------------------------------------------------------- operators' commands
+
+    def _run_command(self, name: str, text: str, program: Program) -> OperatorCommand:
+        """Run a command that ends with the start of hacore."""
+        machine = self.machines[name]
+        assert "command" not in machine.processes
+
+        def run(host: MachineHandlers) -> RequestGenerator[None]:
+            try:
+                yield from program(host)
+                for unit in self._list_own_units():
+                    yield from host.run(start_unit(unit))
+            except (HacoreError, OSError) as problem:
+                if isinstance(problem, AssertionError):  # a violation
+                    raise
+                command.error = str(problem)
+            command.has_succeeded = not command.error
+            self.log(name, f"`hacore {text}` has ended. {command.error}")
+
+        self.log(name, f"an operator runs `hacore {text}`")
+        self._spawn(machine, "command", run)
+        command = OperatorCommand(machine.processes["command"])
+        return command
+
+    def recover(self, name: str) -> OperatorCommand:
+        """Run `hacore recover --yes`."""
+        machine, steps = self.machines[name], recovery.recover_member(self._make_takeover())
+        machine.is_confirmed = True
+        return self._run_command(name, "recover", lambda host: self._lock_member(machine, "command", host, steps))
+
+    def save_backup(self) -> SimBackup:
+        """Run `hacore backup`."""
+        documents = recovery.select_documents(self.store.read(("",))) | {MEMBERS: list(self.nodes)}
+        return SimBackup(documents, max(server.authority for server in self.etcd.servers))
+
+    def restore(self, name: str, backup: SimBackup) -> OperatorCommand:
+        """Run `hacore restore --yes` on a machine that was empty before the first attempt."""
+        machine = self.machines[name]
+        server, machine.is_confirmed = machine.server, True
+
+        def create_store(host: MachineHandlers, _: recovery.CreateStore) -> RequestGenerator[list[str]]:
+            server.authority = backup.authority + 1
+            peer_urls = {name: format_url(server.address, PEER_PORT)}
+            yield from host.run(etcd_member.start_etcd_member(name, server.address, peer_urls))
+            return [name]
+
+        def run(host: MachineHandlers) -> RequestGenerator[list[str]]:
+            host.ping_authority, host.handlers[recovery.CreateStore] = backup.authority, partial(create_store, host)
+            addresses, is_repeated = [it.address for it in self.etcd.servers], server.authority > backup.authority
+            return host.run(recovery.restore_store(addresses, backup.documents, "restore", is_repeated=is_repeated))
+
+        return self._run_command(name, "restore", run)
+
+    def join(self, name: str, inviter: str) -> OperatorCommand:
+        """Run `hacore join INVITER --replace`."""
+        machine = self.machines[name]
+        machine.server.authority = self.machines[inviter].server.authority
+        endpoints = [format_url(self.machines[inviter].server.address, CLIENT_PORT)]
+        steps = etcd_member.join_member(endpoints, name, machine.server.address, replaces=True)
+        return self._run_command(name, "join", lambda host: self._lock_member(machine, "command", host, steps))

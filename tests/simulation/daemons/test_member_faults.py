@@ -1,0 +1,52 @@
+"""The real takeover, `hacore recover`, `restore` and `join`, after each fault, and with a crash after each call."""
+
+from itertools import product
+from typing import Any
+
+import pytest
+
+from hacore_lab.sim.faults.member_faults import CLUSTER_FAULTS, CRASH_EFFECTS, PAIR_FAULTS, Crash, MemberFaultRun
+from tests.simulation.tracing import untraced
+
+pytestmark = [untraced, pytest.mark.thorough]
+SERVICES = {"ct:1": "n1", "ct:2": "n2"}
+SEEDS = range(4)
+KNOWN_FAILURES = {
+    "slow_reboot": "the departing machine keeps its vote",
+    "lone_boot": "the old machine serves its own store",
+}
+
+
+def list_cases() -> list[Any]:
+    """Return the kinds of faults, each with a number of machines."""
+    cases = [*product(PAIR_FAULTS, [2]), *product(dict.fromkeys(CLUSTER_FAULTS), [3, 5])]
+    marks = {kind: pytest.mark.xfail(reason=reason) for kind, reason in KNOWN_FAILURES.items()}
+    return [pytest.param(kind, nodes, marks=marks.get(kind, ())) for kind, nodes in cases]
+
+
+def run(seed: int, kind: str, nodes: int, crash: Crash | None) -> int:
+    """Return the number of calls that have changed something."""
+    simulation = MemberFaultRun(seed, SERVICES, kind, nodes)
+    simulation.crash = crash
+    simulation.run()
+    return simulation.calls
+
+
+@pytest.mark.parametrize(("kind", "nodes"), list_cases())
+def test_one_store_serves_after_the_fault(kind: str, nodes: int) -> None:
+    for seed in SEEDS:
+        run(seed, kind, nodes, None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("effect", CRASH_EFFECTS)
+@pytest.mark.parametrize(("kind", "nodes"), list_cases())
+def test_one_store_serves_after_a_crash_at_each_call(kind: str, nodes: int, effect: str) -> None:
+    for calls in range(1, run(0, kind, nodes, None) + 1):
+        run(calls % len(SEEDS), kind, nodes, Crash(calls, effect))
+
+
+@pytest.mark.parametrize("effect", CRASH_EFFECTS)
+def test_takeover_and_rejoin_survive_a_crash_at_each_call(effect: str) -> None:
+    for calls in range(1, run(0, "power_loss", 2, None) + 1):
+        run(0, "power_loss", 2, Crash(calls, effect))
