@@ -43,6 +43,8 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a ``ping``: the CRM should begin its next round now."""
     failing_s: float = 0.0
     """In a ``pong`` from a machine of a pair: how long ago its etcd member and its disk last worked."""
+    generation: int = 0
+    """In a ``ping``: that of the sender's store. Such a *notice* is answered only by a CRM with a lower generation."""
 
 
 class PeerKeys(NamedTuple):
@@ -50,12 +52,15 @@ class PeerKeys(NamedTuple):
 
     lease: str
     ping: str
+    notice: str = ""
 
     @classmethod
     def derive(cls, secret: str) -> PeerKeys:
-        return cls(secret, secret and _sign(secret, b"ping").hex())
+        return cls(secret, secret and _sign(secret, b"ping").hex(), secret and _sign(secret, b"notice").hex())
 
     def select(self, message: PeerMessage) -> str:
+        if message.generation:  # a notice can reset a machine
+            return self.notice
         return self.ping if message.kind in {"ping", "pong"} else self.lease
 
 

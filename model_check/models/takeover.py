@@ -9,12 +9,16 @@ power-off command is a loss of power. The model follows one write, which may be 
 3. A forced start keeps the marked entries. The peer's removal is durable once the forced member has confirmed a write.
 
 And this of the host: MEMBER_CONFIRMS includes a barrier; a member starts only after the decision, or its removal, is
-durable; and the operator's command excludes the daemon from the hold until the decision.
+durable; the daemon and `hacore recover` never run a round at the same time; and that command refuses a learner.
+
+An operator may recover any other member at any time. The confirmation must be true, but only at one moment while that
+member is held. A later recovery gets the higher generation. A machine may find a newer store where there is none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.table import Table
@@ -35,12 +39,15 @@ FIELDS = (
     Field("held", BOOL, (NODE,), False, "The member cannot start."),
     Field("decided", BOOL, (NODE,), False, "The disk has the decision, so each start forces the member."),
     Field("saw_confirmation", BOOL, (NODE,), False, "The member has confirmed the daemon's call, any time ago."),
-    Field("noted", BOOL, (NODE,), False, "The member is noted as current."),
+    Field("saw_alone", BOOL, (NODE,), False, "It was the only voter then."),
+    Field("found_off", BOOL, (NODE,), False, "A device or an operator has told the daemon that the peer is off."),
+    Field("superseded", BOOL, (NODE,), False, "The member's data has a lower generation than the peer's."),
+    Field("noted", BOOL, (NODE,), False, "The member is noted as current, so the machine may serve."),
     Field("step_done", BOOL, (NODE,), False, "The daemon's last action has succeeded."),
     Field("rejoin", REJOIN, (NODE,), "idle", "The next step of the member's return."),
     Field("call", CALL, (), "unsent", "The call with the write that the model follows."),
     Field("entry", ENTRY, (NODE,), "absent", "Whether the member's log has that write, and marks it as committed."),
-    Field("used_store", BOOL, (NODE,), False, "The machine has reached the store since it was last off."),
+    Field("used_store", BOOL, (NODE,), False, "The machine has reached its peer's store since it was last off."),
     Field("false_confirmation", BOOL, (), False, "Such a machine was confirmed to be off."),
 )
 
@@ -57,7 +64,7 @@ def build_takeover_model(
     _add_rejoin(model)
     c = model.state()
     model.invariants = {
-        ONE_STORE.name: ~(_is_alone(c, PAIR[0]) & _is_alone(c, PAIR[1])),
+        ONE_STORE.name: _of_both(lambda n, peer: implies(_is_alone(c, n) & c.noted[n], ~c.noted[peer])),
         NO_LOST_WRITE.name: implies(c.call == "confirmed", _is_write_stored(c)),
         FORCED_IN_PRIVATE.name: _of_both(lambda n, _: (c.lists_peer[n] != "half_removed") | (c.member[n] != "serving")),
         TRUE_CONFIRMATION.name: ~c.false_confirmation,
@@ -81,13 +88,22 @@ def _can_confirm(c: Context, n: Expr) -> Expr:
 
 
 def _is_write_stored(c: Context) -> Expr:
-    """Whether each quorum has the write."""
-    return _of_both(lambda n, peer: implies(c.entry[n] == "absent", ~_is_alone(c, n) & (c.entry[peer] != "absent")))
+    """Whether each quorum of the highest generation has the write."""
+
+    def is_stored(n: Expr, peer: Expr) -> Expr:
+        return c.superseded[n] | (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer] != "absent"))
+
+    return _of_both(is_stored)
 
 
 def _end_daemon(c: Context, n: Expr, state: str) -> None:
     c.takeover[n], c.rejoin[n] = state, "idle"
-    c.saw_confirmation[n] = c.step_done[n] = False
+    c.step_done[n] = c.found_off[n] = False
+    _forget_probe(c, n)
+
+
+def _forget_probe(c: Context, n: Expr) -> None:
+    c.saw_confirmation[n] = c.saw_alone[n] = False
 
 
 def _switch_off(c: Context, n: Expr) -> None:
@@ -98,6 +114,15 @@ def _switch_off(c: Context, n: Expr) -> None:
 
 def _hold(c: Context, n: Expr) -> None:
     c.held[n], c.member[n] = True, "stopped"
+
+
+def _record_recovery(c: Context, n: Expr) -> None:
+    """Decide, with a new generation. The operator gives up the write, unless the member is known to have it."""
+    is_given_up = (c.call != "unsent") & (~c.noted[n] | c.superseded[n])
+    c.call = ite(is_given_up, lift("unanswered", CALL), c.call)
+    has_rejoined = (c.rejoin[peer_of(n)] == "adding") | (c.lists_peer[n] == "learner")  # so it has no store of its own
+    c.superseded[:] = lambda m: (m == peer_of(n)) & ~has_rejoined
+    c.decided[n], c.rejoin[n] = True, "idle"
 
 
 def _start_member(c: Context, n: Expr) -> None:
@@ -139,6 +164,11 @@ def _build_semantics() -> TableSemantics:
         c.when(c.member[n] == "private")
         c.lists_peer[n], c.false_confirmation = "removed", c.used_store[peer_of(n)]
 
+    def enter(c: Context, target: str, n: Expr) -> str:
+        if target == "recovering":  # each recovery needs a confirmation of its own
+            c.found_off[n] = False
+        return target
+
     return TableSemantics(
         table="takeover",
         state_field="takeover",
@@ -152,6 +182,11 @@ def _build_semantics() -> TableSemantics:
             protocol.PEER_OVERDUE: lambda c, n: UNKNOWN,
             protocol.DEVICE_ANSWERS: lambda c, n: UNKNOWN,
             protocol.DEVICE_REPORTS_OFF: lambda c, n: UNKNOWN,
+            protocol.MEMBER_OUTDATED: lambda c, n: UNKNOWN,
+            protocol.NEWER_STORE: lambda c, n: UNKNOWN,
+            protocol.RECOVERY_REQUESTED: lambda c, n: unknown_if(c.lists_peer[peer_of(n)] != "learner"),
+            protocol.OTHERS_OFF: lambda c, n: unknown_if(c.found_off[n]),
+            protocol.MEMBER_ALONE: lambda c, n: c.saw_alone[n],
             protocol.DECISION_RECORDED: lambda c, n: c.decided[n],
             protocol.MEMBER_HELD: lambda c, n: c.held[n],
             protocol.MEMBER_CONFIRMS: lambda c, n: c.saw_confirmation[n],
@@ -164,12 +199,17 @@ def _build_semantics() -> TableSemantics:
             protocol.RELEASE_MEMBER: _list_outcomes(_assign("held", False)),
             protocol.SWITCH_PEER_OFF: _list_outcomes(lambda c, n: _switch_off(c, peer_of(n))),
             protocol.RECORD_DECISION: _list_outcomes(_assign("decided", True)),
+            protocol.RECORD_RECOVERY: _list_outcomes(_record_recovery),
+            protocol.STOP_NODE: _list_outcomes(lambda c, n: None),
+            protocol.MARK_OUTDATED: _list_outcomes(_assign("member", "stopped")),
+            protocol.RESET_MACHINE: _list_outcomes(lambda c, n: None),  # a machine may lose its power anyway
             protocol.FORCE_MEMBER: _list_outcomes(force, _assign("held", False)),
             protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
             protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
             protocol.REJOIN_STORE: _list_outcomes(_assign("rejoin", "listing")),
         },
-        answer_resets={protocol.MEMBER_CONFIRMS: _assign("saw_confirmation", False)},
+        answer_resets={protocol.MEMBER_CONFIRMS: _forget_probe},
+        on_enter=enter,
     )
 
 
@@ -192,14 +232,13 @@ def _add_machines(model: Model, initial_state: str) -> None:
     def member_stops(c: Context, n: Expr) -> None:
         c.member[n] = "stopped"
 
-    def operator_confirms_peer_off(c: Context, n: Expr) -> None:
-        """Take the daemon's place up to the decision, which follows as after a device's answer."""
-        c.when(c.noted[n], c.takeover[peer_of(n)] == "off")
-        _hold(c, n)
-        c.takeover[n], c.step_done[n] = "switched", True
+    def peer_is_found_off(c: Context, n: Expr) -> None:
+        """A true answer of a device or an operator. The peer may boot right afterwards."""
+        c.when(c.takeover[n].isin("alone", "recovering"), c.takeover[peer_of(n)] == "off")
+        c.found_off[n] = True
 
     add_node_actions(model, machine_boots, machine_loses_power, daemon_restarts)
-    add_node_actions(model, member_starts, member_stops, operator_confirms_peer_off)
+    add_node_actions(model, member_starts, member_stops, peer_is_found_off)
 
 
 def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool) -> None:
@@ -208,12 +247,12 @@ def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool
         c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), lift("marked", ENTRY), c.entry[m])
 
     def write_is_committed(c: Context, n: Expr) -> None:
-        c.when(c.call == "unsent", _can_confirm(c, n))
+        c.when(c.call == "unsent", _can_confirm(c, n), ~c.superseded[n])
         c.call = "committed"
         c.entry[:] = lambda m: ite((m == n) | ~_is_alone(c, n), lift("unmarked", ENTRY), c.entry[m])
 
     def write_is_confirmed(c: Context, n: Expr) -> None:
-        c.when(c.call == "committed", _can_confirm(c, n))
+        c.when(c.call == "committed", _can_confirm(c, n), ~c.superseded[n])
         c.call = "confirmed"
         if has_write_barrier:
             write_barrier(c, n)
@@ -224,12 +263,12 @@ def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool
 
     def member_confirms_probe(c: Context, n: Expr) -> None:
         c.when(c.takeover[n] == "watching", _can_confirm(c, n))
-        c.saw_confirmation[n] = True
+        c.saw_confirmation[n], c.saw_alone[n] = True, _is_alone(c, n)
         if has_probe_barrier:
             write_barrier(c, n)
 
     def machine_reaches_store(c: Context, n: Expr) -> None:
-        c.when(c.takeover[n] != "off", _can_confirm(c, n) | _can_confirm(c, peer_of(n)))
+        c.when(c.takeover[n] != "off", _can_confirm(c, peer_of(n)))
         c.used_store[n] = True
 
     add_node_actions(model, write_is_committed, write_is_confirmed, entry_is_marked)
@@ -241,19 +280,22 @@ def _add_rejoin(model: Model) -> None:
 
     def member_is_found_unlisted(c: Context, n: Expr) -> None:
         c.when(c.rejoin[n] == "listing", c.member[peer_of(n)] == "serving", c.lists_peer[peer_of(n)] == "removed")
+        c.when(~c.superseded[peer_of(n)])
         c.rejoin[n] = "emptying"
 
     def data_is_put_aside(c: Context, n: Expr) -> None:
-        c.when(c.rejoin[n] == "emptying")
+        c.when(c.rejoin[n] == "emptying", c.takeover[n] == "watching")
+        c.noted[n] = c.found_off[n] = c.decided[n] = c.superseded[n] = False
+        _forget_probe(c, n)
         c.rejoin[n], c.member[n], c.lists_peer[n], c.entry[n] = "adding", "stopped", "voter", "absent"
 
     def learner_is_added(c: Context, n: Expr) -> None:
-        c.when(c.rejoin[n] == "adding", _can_confirm(c, peer_of(n)))
+        c.when(c.rejoin[n] == "adding", c.takeover[n] == "watching", _can_confirm(c, peer_of(n)))
         c.rejoin[n], c.lists_peer[peer_of(n)] = "idle", "learner"
 
     def member_catches_up(c: Context, n: Expr) -> None:
         c.when(c.lists_peer[peer_of(n)].isin("learner", "voter"), _of_both(lambda m, _: c.member[m] == "serving"))
-        c.when(c.entry[n] == "absent", c.entry[peer_of(n)] != "absent")
+        c.when(~_is_alone(c, n), c.entry[n] == "absent", c.entry[peer_of(n)] != "absent")
         c.entry[n] = "unmarked"
 
     def learner_is_promoted(c: Context, n: Expr) -> None:
@@ -264,19 +306,33 @@ def _add_rejoin(model: Model) -> None:
     add_node_actions(model, member_catches_up, learner_is_promoted)
 
 
+def _has_left(c: Context, n: Expr) -> Expr:
+    """Whether the member's data is a store of its own, or will be after any boot."""
+    return _is_alone(c, n) | c.decided[n]
+
+
+def _is_current(c: Context, n: Expr) -> Expr:
+    """Whether the member is noted as current, or may act as such without further evidence."""
+    is_trying = c.takeover[n].isin("suspecting", "held", "switched")
+    return c.noted[n] | is_trying | (c.saw_confirmation[n] & ~c.saw_alone[n])
+
+
 def auxiliary_invariants(c: Context) -> dict[str, Expr]:
     """Return what makes the properties inductive."""
+    has_left, is_current = partial(_has_left, c), partial(_is_current, c)
 
     def has_done(n: Expr, *states: str) -> Expr:
         is_done: Expr = c.takeover[n].isin(*states) & c.step_done[n]
         return is_done
 
     def has_won(n: Expr) -> Expr:
-        return has_done(n, "switched") | c.decided[n]
+        return has_done(n, "switched") | c.decided[n] | (has_done(n, "recovering") & c.found_off[n])
+
+    def may_serve(n: Expr) -> Expr:
+        return is_current(n) | c.found_off[n]
 
     def may_go_alone(n: Expr) -> Expr:
-        is_trying = ~c.takeover[n].isin("off", "watching")
-        return _is_alone(c, n) | c.saw_confirmation[n] | c.noted[n] | is_trying | c.decided[n]
+        return has_left(n) | is_current(n) | c.saw_confirmation[n] | (c.takeover[n] == "alone")
 
     def is_forcing(n: Expr) -> Expr:
         is_in_rows: Expr = c.takeover[n].isin("forced", "confirmed", "closing")
@@ -284,20 +340,36 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
 
     implications: dict[str, Callable[[Expr, Expr], Expr]] = {
         "OffForgets": lambda n, _: implies(
-            c.takeover[n] == "off", ~(c.noted[n] | c.saw_confirmation[n] | c.used_store[n])
+            c.takeover[n] == "off", ~(c.noted[n] | c.saw_confirmation[n] | c.used_store[n] | c.found_off[n])
         ),
-        "WinnerExcludesPeer": lambda n, peer: implies(has_won(n) | _is_alone(c, n), ~may_go_alone(peer)),
+        "WinnerExcludesPeer": lambda n, peer: implies(may_serve(n) & (has_won(n) | has_left(n)), ~may_serve(peer)),
+        "LoserIsNotCurrent": lambda n, peer: implies((has_won(n) | has_left(n)) & may_go_alone(peer), has_left(peer)),
+        "TwoStoresDiffer": lambda n, peer: implies(
+            (has_left(n) | has_done(n, "switched")) & has_left(peer), c.superseded[n] | c.superseded[peer]
+        ),
+        "NewerHasLeft": lambda n, peer: implies(
+            c.superseded[n], has_left(peer) & ~c.superseded[peer] & (c.lists_peer[n] != "learner")
+        ),
+        "LearnerIsEmpty": lambda n, peer: implies(
+            c.lists_peer[peer] == "learner",
+            ~has_left(n) & ~c.superseded[n] & ~c.takeover[n].isin("stopped", "recovering"),
+        ),
         "WinnerIsUnreachable": lambda n, peer: implies(has_won(n), (c.member[n] != "serving") & ~c.used_store[peer]),
-        "HoldLasts": lambda n, _: implies(has_done(n, "held", "switched"), c.held[n] & (c.member[n] == "stopped")),
+        "HoldLasts": lambda n, _: implies(
+            has_done(n, "held", "switched", "recovering"), c.held[n] & (c.member[n] == "stopped")
+        ),
         "ForceNeedsDecision": lambda n, _: implies(is_forcing(n), c.decided[n]),
         "PrivateIsAlone": lambda n, _: implies(c.member[n] == "private", _is_alone(c, n)),
         "ConfirmationEndsForce": lambda n, _: implies(
             has_done(n, "confirmed") | (c.takeover[n] == "closing"), c.lists_peer[n] == "removed"
         ),
         "OnlyUnlistedIsEmptied": lambda n, peer: implies(
-            c.rejoin[n].isin("emptying", "adding"), c.lists_peer[peer] == "removed"
+            c.rejoin[n].isin("emptying", "adding"), (c.lists_peer[peer] == "removed") & ~c.superseded[peer]
         ),
-        "CurrentHasMarked": lambda n, _: implies((c.call == "confirmed") & may_go_alone(n), c.entry[n] == "marked"),
+        "AddedIsEmpty": lambda n, _: implies(c.rejoin[n] == "adding", ~has_left(n) & ~c.superseded[n]),
+        "CurrentHasMarked": lambda n, _: implies(
+            (c.call == "confirmed") & may_go_alone(n) & ~c.superseded[n], c.entry[n] == "marked"
+        ),
     }
     return {
         "OnlyPairRuns": every(NODE, lambda n: is_in_pair(n) | (c.takeover[n] == "off")),

@@ -7,7 +7,7 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.table import ALWAYS, Table
-from hacore.core.protocol.tables.takeover_table import HOLD_MEMBER, SWITCH_PEER_OFF, TAKEOVER
+from hacore.core.protocol.tables.takeover_table import HOLD_MEMBER, OTHERS_OFF, STEP_DONE, SWITCH_PEER_OFF, TAKEOVER
 from model_check.checks.safety import find_violation
 from model_check.checks.table_models import TAKEOVER_MODEL
 from model_check.language.ground import GroundModel
@@ -20,6 +20,9 @@ NOTE = "member_confirms_probe watching.current"
 HOLD = "watching.suspect suspecting.hold"
 DECIDE = "held.continue switched.continue"
 FORCE = "watching.force forced.continue confirmed.continue closing.continue watching.release member_starts"
+RECOVER = "watching.recover_old stopped.continue peer_is_found_off recovering.decide"
+CONFIRM = "watching.recover peer_is_found_off recovering.decide"
+RESUME = "member_confirms_probe watching.alone peer_is_found_off alone.resume"
 LEARN = "watching.rejoin member_is_found_unlisted data_is_put_aside learner_is_added member_starts"
 
 
@@ -31,16 +34,21 @@ def on(node: int, *steps: str) -> list[str]:
 
 HEALTHY = on(0, BOOT) + on(1, BOOT, NOTE) + on(0, NOTE, "write_is_committed write_is_confirmed")
 TAKEN_OVER = on(0, HOLD, DECIDE, FORCE)
+TWO_STORES = on(1, HOLD, DECIDE, FORCE, "machine_loses_power") + on(0, BOOT, RECOVER, FORCE, RESUME)
+"""Node 1 has taken over and failed. Then an operator has recovered node 0, which had old data."""
 RUNS = {
     "both try at once": on(1, HOLD) + TAKEN_OVER,
-    "boots alone with old data": TAKEN_OVER + on(0, "machine_loses_power") + on(1, BOOT, "watching.maybe_old"),
+    "boots alone with old data": (
+        TAKEN_OVER + on(0, "machine_loses_power") + on(1, BOOT, "watching.maybe_old") + on(0, "machine_boots")
+    ),
     "survivor fails in the middle": (
-        on(0, HOLD, DECIDE, "watching.force machine_loses_power") + on(1, BOOT) + on(0, BOOT, FORCE, NOTE)
+        on(0, HOLD, DECIDE, "watching.force machine_loses_power") + on(1, BOOT) + on(0, BOOT, FORCE)
     ),
     "loser has not been promoted": TAKEN_OVER + on(1, BOOT, LEARN, "member_catches_up"),
-    "operator confirms": on(1, "machine_loses_power") + on(0, "operator_confirms_peer_off switched.continue", FORCE),
+    "operator confirms": on(1, "machine_loses_power") + on(0, CONFIRM, FORCE),
+    "former survivor boots after a recovery": TWO_STORES + on(1, BOOT),
 }
-"""After each of them, node 1 must not take over."""
+"""After each of them, node 1 must neither take over nor serve, while node 0 is on."""
 
 
 @pytest.fixture(scope="module")
@@ -51,13 +59,19 @@ def ground() -> GroundModel:
 @pytest.mark.parametrize("name", RUNS)
 def test_run_is_possible_and_the_loser_cannot_continue(ground: GroundModel, name: str) -> None:
     run_script(ground, HEALTHY + RUNS[name])
-    for steps in (NOTE, HOLD, DECIDE):
+    for steps in (NOTE, HOLD, DECIDE, RESUME, RECOVER):
         with pytest.raises(LookupError):
             run_script(ground, HEALTHY + RUNS[name] + on(1, steps))
 
 
 def test_loser_rejoins_and_takes_over_later(ground: GroundModel) -> None:
     run_script(ground, HEALTHY + TAKEN_OVER + on(1, BOOT, LEARN, "learner_is_promoted", NOTE, HOLD, DECIDE, FORCE))
+
+
+def test_only_the_older_of_two_stores_is_given_up(ground: GroundModel) -> None:
+    run_script(ground, HEALTHY + TWO_STORES + on(1, BOOT, LEARN, "learner_is_promoted", NOTE))
+    with pytest.raises(LookupError):
+        run_script(ground, HEALTHY + TWO_STORES + on(1, BOOT) + on(0, "watching.rejoin member_is_found_unlisted"))
 
 
 @pytest.mark.thorough
@@ -77,7 +91,11 @@ def weaken(row: str, table: Table = TAKEOVER, **change: object) -> Table:
 
 
 WEAKENED = {
-    "member need not be current": (TAKEOVER.replace_rows({"takeover.watching.maybe_old": ()}), ONE_STORE),
+    "member need not be current": (TAKEOVER.replace_rows({"takeover.watching.maybe_old": ()}), NO_LOST_WRITE),
+    "only voter serves after any boot": (TAKEOVER.replace_rows({"takeover.watching.alone": ()}), ONE_STORE),
+    "only voter needs no evidence": (weaken("alone.resume", guard=ALWAYS), ONE_STORE),
+    "recovery needs no confirmation": (weaken("recovering.decide", guard=STEP_DONE), ONE_STORE),
+    "recovery ignores a failed hold": (weaken("recovering.decide", guard=OTHERS_OFF), TRUE_CONFIRMATION),
     "power-off before the hold": (
         weaken("held.continue", weaken("suspecting.hold", do=(SWITCH_PEER_OFF,)), do=(HOLD_MEMBER,)),
         ONE_STORE,

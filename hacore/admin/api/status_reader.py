@@ -27,7 +27,7 @@ from hacore.admin.explain.cluster_view import (
     SecondCopy,
     ServiceStatus,
 )
-from hacore.admin.explain.codes import Condition, Severity
+from hacore.admin.explain.codes import Condition, Severity, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
@@ -43,6 +43,7 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.generation_watch import explain_outdated
 from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
@@ -121,6 +122,8 @@ def read_etcd_space(store: Store) -> SpaceReport | None:
 
 def diagnose_outage(directory: Path) -> list[Condition]:
     """Return what is wrong with etcd's members, for a store that does not answer; nothing for other stores."""
+    if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
+        return [Condition(WarningCode.MACHINE_OUTDATED, "", *reason)]
     with suppress(StoreError), closing(open_as_operator(directory)) as store:
         if isinstance(store, EtcdStore):
             return list(find_etcd_conditions(probe_endpoints(store.gateway), is_pair=load_config(directory).is_pair))
@@ -165,7 +168,9 @@ class StatusReader:
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
         extenders = {node: peer.extended_by for node, peer in peers.items()}
-        view = replace(view, extenders=extenders, etcd=self.read_health())
+        # The note is also missing while hacore-takeover is stopped. That matters only to daemons that start.
+        outdated = explain_outdated(self._directory, unchecked, needs_note=not has_master)
+        view = replace(view, extenders=extenders, etcd=self.read_health(), outdated_machine=outdated)
         if view.etcd and view.etcd.members:
             return replace(
                 view, votes=count_etcd_votes(view.etcd.members, PeerDirectory.of(unchecked).index_addresses())

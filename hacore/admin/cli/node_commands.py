@@ -33,6 +33,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     from hacore.admin.cli.output import print_warnings
     from hacore.node.config.directory import read_members
     from hacore.node.config.machine import CONFIG_NAME, load_config
+    from hacore.node.runtime.generation_watch import StartGuard, has_generations
     from hacore.node.runtime.joining import JoiningSupervisor
     from hacore.node.runtime.programs import PROGRAMS, load_program
     from hacore.services.registry import SERVICE_TYPES
@@ -47,19 +48,18 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
         for problem in SERVICE_TYPES.load_all()[1]:  # the daemons run all the same, so the exit code is 0
             click.echo(problem)
         return
+    explain_wait = StartGuard(directory, name).explain_wait if lock is None and has_generations(directory) else str
     # With a lock, services already run below this process, so it must not exit because of a slow store.
     if lock is None:
-        members = read_members(directory)
+        try:
+            members = read_members(directory)
+        finally:  # a machine that is outdated must record that even if it has no store, or is no node any more
+            explain_wait()
         if name not in members:
             raise click.ClickException(f"{name} is not a node of this cluster; its nodes: {', '.join(members)}")
-        if config.is_pair:
-            from hacore.core.membership.takeover_steps import refuse_second_store
-            from hacore.node.runtime.member_host import run_steps
-
-            run_steps(directory, refuse_second_store())
         # A timing that is too short may interrupt services; a node that refuses to start would run none at all.
         print_warnings(check_corosync(directory))
-    JoiningSupervisor(directory, name, is_reload=lock is not None).run(lock)
+    JoiningSupervisor(directory, name, is_reload=lock is not None, explain_wait=explain_wait).run(lock)
 
 
 @click.command(short_help="Watch the other machine of a pair (a systemd unit does this).")

@@ -9,10 +9,23 @@ import click
 from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
 
+RETURN_WARNING = (
+    "The old machines keep their data: if a majority of them boots without reaching this machine, services run twice. "
+    "Keep them off until they can reach it, or empty them."
+)
+PAIR_RETURN_WARNING = (
+    "The other machine rejoins when it reaches this one. Keep this one on until then: otherwise the other may continue "
+    "with its old data."
+)
 RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
 
 You confirm that all other machines are off. If one of them is running but cut off, services run twice and may corrupt
-data. The command is refused while one answers, and can be repeated after an interruption.
+data. The command is refused while one answers, or its fence device reports on. It can be repeated after an
+interruption.
+
+The other machines keep their old data. One that boots and reaches this machine remembers that it is outdated, and runs
+no services until it has rejoined. But a majority of them that boots while cut off runs all services a second time. So
+does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected.
 
 This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore replica
 accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
@@ -32,8 +45,11 @@ def recover(directory: Path, yes: bool) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
     if not yes:
-        click.confirm("If another machine is running, services will run twice. Are all others off?", abort=True)
-    print_setup(recover_store(directory, print_step), "run `hacore join LOGIN --replace` on a new one")
+        click.echo(f"If another machine is running, services will run twice. {RETURN_WARNING}")
+        click.confirm("Are all others off?", abort=True)
+    setup = recover_store(directory, print_step)
+    print_setup(setup, "run `hacore join LOGIN --replace` on a new one")
+    click.echo(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 
 
 BACKUP_HELP = """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
@@ -68,6 +84,10 @@ You confirm that all old machines are off. If they are running but cut off, serv
 while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied before it
 joins. The command can be repeated after an interruption. See docs/howto/backup.md.
 
+The new nodes keep contacting the old ones. An old node that they reach runs no services any more, and is reset if it
+is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off from the new
+nodes runs all services a second time.
+
 \b
 Examples:
   hacore restore cluster.hacore --check
@@ -96,5 +116,7 @@ def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check:
         return
     print_step(text)
     if not yes:
-        click.confirm("If an old machine is running, services will run twice. Are all off?", abort=True)
+        click.echo(f"If an old machine is running, services will run twice. {RETURN_WARNING}")
+        click.confirm("Are all off?", abort=True)
     print_setup(restore_backup(directory, saved, dict(nodes), print_step))
+    click.echo(RETURN_WARNING)

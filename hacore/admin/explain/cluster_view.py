@@ -290,6 +290,8 @@ class ClusterView:
     etcd: EtcdHealth | None = None
     votes: Votes | None = None
     """The votes for the store's quorum; None if they are unknown."""
+    outdated_machine: tuple[str, str] | None = None
+    """Why the machine that has read this runs no services, and the remedy."""
 
     @cached_property
     def snapshot(self) -> Snapshot:

@@ -69,6 +69,8 @@ class WarningCode(StrEnum):
     """The local cluster is not running, so the states are the last known ones."""
     NO_ACTIVE_MASTER = auto(), Subject.CLUSTER, Severity.OUTDATED
     """No master renews its lock. The states are the last known ones, and no service is recovered."""
+    MACHINE_OUTDATED = auto(), Subject.CLUSTER, Severity.OUTDATED
+    """The cluster [has continued without this machine](howto/lost-majority.md#old-machines), or may have."""
     DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
     """No service is started, stopped or recovered until `hacore arm`."""
     SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
@@ -101,6 +103,8 @@ class WarningCode(StrEnum):
     """The rule cannot be followed."""
     MACHINE_REFUSED = auto(), Subject.NODE, Severity.WARNING
     """Another machine has tried to run as the node."""
+    LOST_MACHINE_RETURNED = auto(), Subject.NODE, Severity.WARNING
+    """A machine that `recover` or `restore` has left behind has power, or runs hacore, but has not rejoined."""
     NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node is being fenced."""
     NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING

@@ -33,6 +33,7 @@ from hacore.admin.explain.service_conditions import (
 from hacore.admin.explain.timer_status import check_timers
 from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
+    LOST_MACHINES_REPORT,
 )
 from hacore.core.documents.schema import members_of
 from hacore.core.manager.commands import is_shutdown_requested
@@ -57,6 +58,7 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from check_node_reports(view)
     yield from check_leases(view)
     yield from _check_authority(view)
+    yield from _check_lost_machines(view)
     if view.etcd:
         yield from find_etcd_conditions(view.etcd, is_pair=view.is_pair, nodes=members_of(view.snapshot))
         yield from check_expiry(view.etcd, view.time_of_day_s)
@@ -86,7 +88,9 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
 
 
 def _check_cluster(view: ClusterView) -> Iterator[Condition]:
-    if view.local_cluster is None:
+    if view.outdated_machine:
+        yield Condition(WarningCode.MACHINE_OUTDATED, "", *view.outdated_machine)
+    elif view.local_cluster is None:
         problem = "the local cluster is not running, so this is the last known state"
         yield Condition(WarningCode.LOCAL_CLUSTER_STOPPED, "", problem, "run `hacore local up`")
     elif view.needs_master and not view.has_master:
@@ -126,6 +130,18 @@ def _check_rules(view: ClusterView) -> Iterator[Condition]:
     for rule, reasons in view.rules.infeasible.items():
         problem = f"rule {rule} is not followed: {reasons[0]}"
         yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules`")
+
+
+def _check_lost_machines(view: ClusterView) -> Iterator[Condition]:
+    reports = (LOST_MACHINES_REPORT.read(view.snapshot, node) for node in view.nodes if view.is_online(node))
+    for name, state in dict(sorted(entry for report in reports for entry in report.items())).items():
+        problem = (
+            f"the lost machine of {name} has power, but has not rejoined; if it is cut off, services may run twice"
+        )
+        if state == "serving":
+            problem = f"the lost machine of {name} runs hacore on an outdated store, so services may run twice"
+        remedy = "switch it off, or connect it and follow the advice of `hacore status` there"
+        yield Condition(WarningCode.LOST_MACHINE_RETURNED, name, problem, remedy)
 
 
 def _check_authority(view: ClusterView) -> Iterator[Condition]:

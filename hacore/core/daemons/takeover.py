@@ -84,7 +84,11 @@ class PairObservation:
     is_held: bool = False
     member_confirms: bool = False
     member_works: bool = False
+    is_alone: bool = False
     is_excluded: bool = False
+    is_outdated: bool = False
+    newer_generation: int = 0
+    """That of the peer's store, if it is higher than this machine's."""
     peer_failing_s: float | None = None
     """How long ago the peer's member and disk last worked, according to its CRM; None if that has not answered."""
     has_link: bool = True
@@ -107,6 +111,11 @@ class AskPeerAgain(Request[float | None]):
 @dataclass(frozen=True, slots=True)
 class QueryPeerPower(Request[frozenset[str]]):
     """Return what the peer's devices report, ``on`` or ``off``, as far as they answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class AreOthersOff(Request[bool]):
+    """Return the fact OTHERS_OFF."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,9 +202,14 @@ class Takeover(StateMachine):
         self.seen = PairObservation()
         self.watch = PeerWatch()
         self.power = frozenset[str]()
-        self.is_step_done = False
+        self.is_step_done = self.are_others_off = False
+        self.is_recovery_requested = False
+        """Set by `hacore recover`, until its decision is recorded."""
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
+        if protocol.OTHERS_OFF in facts:
+            self.are_others_off = yield from ask(AreOthersOff())
+            return
         if protocol.PEER_OVERDUE in facts:
             self.power = yield from ask(QueryPeerPower())
             self.watch.observe_devices((yield from ask(Clock())), has_answer=bool(self.power))
@@ -219,6 +233,11 @@ class Takeover(StateMachine):
         protocol.RETRY_TOO_EARLY: lambda run: run.watch.is_retry_too_early(is_off=run.power == {"off"}),
         protocol.DEVICE_ANSWERS: lambda run: run.power,
         protocol.DEVICE_REPORTS_OFF: lambda run: run.power == {"off"},
+        protocol.MEMBER_ALONE: lambda run: run.seen.is_alone,
+        protocol.MEMBER_OUTDATED: lambda run: run.seen.is_outdated,
+        protocol.NEWER_STORE: lambda run: run.seen.newer_generation,
+        protocol.RECOVERY_REQUESTED: lambda run: run.is_recovery_requested,
+        protocol.OTHERS_OFF: lambda run: run.are_others_off,
         protocol.STEP_DONE: lambda run: run.is_step_done,
     }
 
@@ -231,6 +250,10 @@ class Takeover(StateMachine):
         protocol.FORCE_MEMBER,
         protocol.CONFIRM_OTHERS_OFF,
         protocol.CLEAR_DECISION,
+        protocol.STOP_NODE,
+        protocol.RECORD_RECOVERY,
+        protocol.MARK_OUTDATED,
+        protocol.RESET_MACHINE,
         protocol.REJOIN_STORE,
     )
     def _take_step(self, action: Action) -> RequestGenerator[None]:

@@ -181,6 +181,9 @@ REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
     "replica/node/", dict[str, ReplicaReport | str]
 )
 """For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
+LostMachine: TypeAlias = Literal["powered", "serving"]
+LOST_MACHINES_REPORT: NodeReport[dict[str, LostMachine]] = NodeReport("lost/", dict[str, LostMachine])
+"""Written by the CRM: the machines that `recover` or `restore` has left behind, and that have returned unjoined."""
 
 NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     PRESENCE_REPORT,
@@ -196,6 +199,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     ADDRESSES_REPORT,
     LOAD_REPORT,
     REPLICAS_REPORT,
+    LOST_MACHINES_REPORT,
 )
 
 

@@ -74,6 +74,8 @@ PEERS = "peers/"
 """Begins the keys of the documents by which nodes reach each other: see hacore.node.runtime.lease_messages."""
 SECRET_KEY = f"{PEERS}key"
 """The document with the key of their messages. Only the user of the daemons may read it."""
+LISTENERS = f"{PEERS}node/"
+"""Begins the key of the document in which a node's CRM has published where it listens."""
 PAIR_SIZE = 2
 PAIR_KEY = f"{PEERS}pair"
 """This document exists in a cluster of only two machines: see hacore.core.protocol.tables.takeover_table."""

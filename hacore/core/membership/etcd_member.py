@@ -7,9 +7,11 @@ interruption. Steps raise OperationFailedError, StoreError and OSError.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 
+from hacore.core.documents.generation import GENERATION_KEY, generation_of
+from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
@@ -85,8 +87,14 @@ ETCD_PEER_TRUSTED_CA_FILE=
 ETCD_SNAPSHOT_COUNT=1
 """
 MAY_BE_OLD = "# Its data may be old.\n"
+NEW_GENERATION = "# Its new generation: "
 DECISION_FILE = f"{ETCD_DIRECTORY}/takeover"
 HOLD_FILE = "/run/hacore-etcd-held"
+OUTDATED_FILE = f"{ETCD_DIRECTORY}/outdated"
+"""Exists while the member's data has a lower generation than a store that this machine has met."""
+CLUSTER_DIRECTORY = "/etc/hacore"
+GENERATION_FILE = f"{CLUSTER_DIRECTORY}/generation"
+"""The generation of the store that this machine has joined, or a higher one that it has met since. Absent for 0."""
 CURRENT_FILE = "/run/hacore-takeover/current.json"
 """Exists while the member of a pair is current."""
 PROBE_FILE = f"{DATA_PARENT}/hacore.probe"
@@ -99,6 +107,7 @@ UNIT_SETTINGS = f"""\
 After=network-online.target
 StartLimitIntervalSec=0
 ConditionPathExists=!{HOLD_FILE}
+ConditionPathExists=!{OUTDATED_FILE}
 
 [Service]
 Restart=always
@@ -190,7 +199,24 @@ def read_own_address() -> RequestGenerator[str]:
     return find_host((yield from read_setting("ETCD_INITIAL_ADVERTISE_PEER_URLS")))
 
 
+def read_generation() -> RequestGenerator[int]:
+    text = (yield from ReadFile(GENERATION_FILE)).strip()
+    return int(text) if text.isdecimal() else 0
+
+
+def write_generation(number: int) -> RequestGenerator[None]:
+    if number != (yield from read_generation()):
+        yield from WriteFile(GENERATION_FILE, f"{number}\n")
+    yield from SyncDirectory(CLUSTER_DIRECTORY)  # also if an earlier attempt was interrupted before this
+
+
 # ------------------------------------------------------------------------------------------------ asking members
+
+
+def ask_for_generation(address: str) -> RequestGenerator[int | None]:
+    """Return the generation that the member at this address confirms; None if it confirms no call."""
+    answer = yield from CallStore(Read((GENERATION_KEY,)), address)
+    return generation_of(answer).number if isinstance(answer, Snapshot) else None
 
 
 def has_quorum(address: str) -> RequestGenerator[bool]:
@@ -237,8 +263,25 @@ def add_member(endpoints: Sequence[str], name: str, address: str) -> RequestGene
             yield from RemoveMember(endpoints, old.id)
     members = yield from AddLearner(endpoints, peer_url)
     others = {other.name or other.id: other.peer_url for other in members if other.peer_url != peer_url}
+    if not (yield from has_etcd_data()):
+        yield from _take_generation(others.values())
     yield from start_etcd_member(name, address, others | {name: peer_url})
     yield from PromoteLearner(endpoints, peer_url)
+
+
+def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:
+    """Record that the member, which has no data yet, belongs to the store of these members."""
+    for url in peer_urls:
+        if (number := (yield from ask_for_generation(find_host(url)))) is not None:
+            yield from write_generation(number)
+            yield from _clear_outdated_mark()
+            return
+    raise StoreUnavailableError("no etcd member has answered with the store's generation; repeat this command")
+
+
+def _clear_outdated_mark() -> RequestGenerator[None]:
+    yield from RemovePath(OUTDATED_FILE)
+    yield from SyncDirectory(ETCD_DIRECTORY)
 
 
 def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
@@ -278,11 +321,16 @@ def release_member() -> RequestGenerator[None]:
     yield from control_unit("start", "etcd", "--no-block")  # the start ends only with a quorum
 
 
-def record_decision(*, may_be_old: bool) -> RequestGenerator[None]:
-    """Make each start force the member. ``may_be_old``: its data may lack confirmed writes."""
+def record_decision(*, may_be_old: bool, generation: int = 0) -> RequestGenerator[None]:
+    """Make each start force the member. ``may_be_old``: its data may lack confirmed writes.
+
+    A recovery has a new ``generation``. It is chosen now, because the peer may be recovered later, before this ends.
+    """
     text = FORCED_SETTINGS.format(client_url=format_url((yield from read_own_address()), FORCED_PORT))
     if may_be_old:
         text += MAY_BE_OLD
+    if generation:
+        text += f"{NEW_GENERATION}{generation}\n"
     yield from WriteFile(DECISION_FILE, text)
     yield from SyncDirectory(ETCD_DIRECTORY)
 
@@ -292,8 +340,15 @@ def may_be_old() -> RequestGenerator[bool]:
     return MAY_BE_OLD in (yield from ReadFile(DECISION_FILE))
 
 
+def read_new_generation() -> RequestGenerator[int]:
+    """Return the generation in the recorded decision; 0 for a takeover by a device, which continues the same store."""
+    found = re.search(rf"{NEW_GENERATION}(\d+)", (yield from ReadFile(DECISION_FILE)))
+    return int(found[1]) if found else 0
+
+
 def force_member() -> RequestGenerator[None]:
     yield from SyncDirectory(ETCD_DIRECTORY)  # the last step may have been interrupted before this
+    yield from _clear_outdated_mark()
     yield from RemovePath(HOLD_FILE)
     yield from control_unit("start", "etcd")
 

@@ -88,6 +88,7 @@ class MachineConfig(NamedTuple):
 
     node: str
     endpoints: Sequence[str]
+    is_pair: bool
 
 
 @dataclass
@@ -223,6 +224,13 @@ class MonitorDevices(MachineRequest[None]):
     """Documents that were just read, with the target's heartbeat."""
     answered_s: float = 0.0
     """When a ping was sent that the target has just answered."""
+
+
+@dataclass
+class QueryDevices(MachineRequest[list[str]]):
+    """What each of these devices reports now: ``on``, ``off``, or "" if it fails."""
+
+    devices: Sequence[FenceDevice]
 
 
 @dataclass

@@ -12,10 +12,11 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
+from hacore.core.documents.generation import choose_generation
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership import etcd_member
+from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     AskMembers,
     CallStore,
@@ -25,12 +26,12 @@ from hacore.core.membership.machine_requests import (
     MachineRequest,
     PingNodes,
     RecordCommand,
-    ReportStep,
     poll,
 )
 from hacore.core.membership.takeover_steps import TakeoverSteps, read_note
 from hacore.core.membership.unit_control import control_unit, reload_units
-from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact
+from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact, WallClock, ask
+from hacore.core.protocol.tables import takeover_table as protocol
 
 MEMBER_START_S, ELECTION_S, FORCE_TIMEOUT_S = 10.0, 3.0, 120.0
 ELSEWHERE_ADVICE = "run this on another machine, or see `hacore restore --help`"
@@ -39,52 +40,93 @@ ELSEWHERE_ADVICE = "run this on another machine, or see `hacore restore --help`"
 def recover_member(takeover: Takeover) -> RequestGenerator[None]:
     """Make this machine's etcd member the only one. The caller must have locked the member.
 
-    Raises RefusedError before anything is changed, if another machine answers. Raises OperationFailedError.
+    Raises RefusedError before anything is changed, if another machine answers or is on. Raises OperationFailedError.
     """
     address = yield from etcd_member.read_own_address()
     if not (address and (yield from etcd_member.has_etcd_data())):
         raise RefusedError(f"this machine has no data of an etcd member that hacore has set up; {ELSEWHERE_ADVICE}")
-    if not (yield from HasPath(etcd_member.DECISION_FILE)):
-        yield from _decide(address)
-    elif (yield from etcd_member.may_be_old()):  # the others may have returned since the interruption
-        yield from _refuse_others([])
-    steps = TakeoverSteps((yield from LoadConfig()).node, address, takeover)
+    config, members = (yield from LoadConfig()), list[EtcdMember]()
+
+    def is_recovered() -> RequestGenerator[bool]:
+        if takeover.is_recovery_requested or (yield from HasPath(etcd_member.DECISION_FILE)):
+            return False
+        return not config.is_pair or (yield from read_note()) is not None
 
     def advance() -> RequestGenerator[bool]:
-        if (yield from HasPath(etcd_member.DECISION_FILE)):
+        if not (yield from is_recovered()):
             yield from steps.run_round()
-        return (yield from etcd_member.has_quorum(address))
+        return (yield from is_recovered()) and (yield from etcd_member.has_quorum(address))
 
+    if not (yield from HasPath(etcd_member.DECISION_FILE)):
+        if not (yield from HasPath(etcd_member.OUTDATED_FILE)):  # such a member does not start
+            members = yield from _ask_own_member(address)
+            if (yield from _is_serving_alone(address)) and (yield from is_recovered()):
+                return
+        yield from _refuse_others(members)
+        yield from _refuse_powered(config.node)
+        yield from etcd_member.install_unit_settings()  # without them, etcd would ignore the hold and the decision
+        yield from reload_units()
+        takeover.is_recovery_requested = True
+    elif (yield from etcd_member.may_be_old()):  # the others may have returned since the interruption
+        yield from _refuse_others([])
+    steps = _RecoverySteps(config.node, address, takeover, members)
     if not (yield from poll(advance, FORCE_TIMEOUT_S)):
         raise OperationFailedError("etcd does not continue alone; see `journalctl -u etcd`, then try again")
 
 
-def _decide(address: str) -> RequestGenerator[None]:
-    """Record the decision to take over, unless the member is the only one already. Raises RefusedError."""
+def _ask_own_member(address: str) -> RequestGenerator[list[EtcdMember]]:
+    """Start the member, and return the members that it lists. Raises RefusedError unless it is one that votes."""
     yield from etcd_member.release_member()
     yield from poll(lambda: iter(AskMembers(address)), MEMBER_START_S)
-    if (yield from poll(lambda: etcd_member.has_quorum(address), ELECTION_S)):
-        if (yield from etcd_member.is_only_voter(address)):
-            return
-        raise RefusedError("the store has a quorum; for a lost machine or a failed service, see `hacore status`")
     members = yield from AskMembers(address)
     if not (own := etcd_member.find_member(members, address)) or own.is_learner:
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")
-    yield from _refuse_others(members)
-    if may_be_old := (yield from read_note()) is None:
-        yield from ReportStep("stopping hacore and its services on this machine, because its data may be old")
-        yield from control_unit("stop", "hacore")
-    yield from etcd_member.install_unit_settings()  # without them, etcd would ignore the hold and the decision
-    yield from reload_units()
-    yield from etcd_member.hold_member()
-    try:  # a machine that has booted meanwhile may have reached the store
-        yield from _refuse_others(members)
-    except RefusedError:
-        yield from etcd_member.release_member()
-        if (yield from LoadConfig()).node:
-            yield from control_unit("start", "hacore", "--no-block")
-        raise
-    yield from etcd_member.record_decision(may_be_old=may_be_old)
+    return members
+
+
+def _is_serving_alone(address: str) -> RequestGenerator[bool]:
+    """Whether the member confirms calls as the only voter. Raises RefusedError if it does so with others."""
+    if not (yield from poll(lambda: etcd_member.has_quorum(address), ELECTION_S)):
+        return False
+    if not (yield from etcd_member.is_only_voter(address)):
+        raise RefusedError("the store has a quorum; for a lost machine or a failed service, see `hacore status`")
+    return True
+
+
+class _RecoverySteps(TakeoverSteps):
+    """Adds the actions that only `hacore recover` has. The operator's confirmation takes the place of the devices."""
+
+    def __init__(self, node: str, address: str, takeover: Takeover, members: list[EtcdMember]) -> None:
+        super().__init__(node, address, takeover)
+        self._members = members
+        self._steps[protocol.STOP_NODE] = lambda: control_unit("stop", "hacore")
+        self._steps[protocol.RECORD_RECOVERY] = self._record_recovery
+
+    def _are_others_off(self) -> RequestGenerator[bool]:
+        """Raises RefusedError, with member and node started again, if another machine answers after the hold."""
+        if self._takeover.is_recovery_requested:
+            try:  # a machine that has booted meanwhile may have reached the store
+                yield from _refuse_others(self._members)
+            except RefusedError:
+                yield from etcd_member.release_member()
+                if self._node:
+                    yield from control_unit("start", "hacore", "--no-block")
+                raise
+        return True
+
+    def _record_recovery(self) -> RequestGenerator[None]:
+        generation = choose_generation((yield from etcd_member.read_generation()), (yield from ask(WallClock())))
+        yield from etcd_member.record_decision(may_be_old=self._takeover.seen.noted is None, generation=generation)
+        self._takeover.is_recovery_requested = False
+
+
+def _refuse_powered(own_node: str) -> RequestGenerator[None]:
+    """Raise RefusedError if a device reports another node on. A machine behind a cut link answers no ping."""
+    if powered := (yield from generations.find_powered_nodes(own_node)):
+        raise RefusedError(
+            f"the fence device of {powered[0]} reports on, so that machine may be running but cut off; switch it off. "
+            f"If the device no longer belongs to it, delete {generations.DEVICES_FILE}"
+        )
 
 
 def _refuse_others(members: list[EtcdMember]) -> RequestGenerator[None]:
@@ -129,6 +171,10 @@ def restore_store(
     yield from _refuse_answers({*old_addresses} - {etcd_member.find_host(member.peer_url) for member in joined})
     voters = yield from CreateStore()
     yield from write_documents(documents, command)
+    # After an interruption, the store has the generation of the earlier attempt.
+    if (number := (yield from etcd_member.ask_for_generation(""))) is None:
+        raise StoreUnavailableError("the store did not answer with its generation; try again")
+    yield from etcd_member.write_generation(number)
     return voters
 
 

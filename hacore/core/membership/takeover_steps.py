@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import msgspec
 
 from hacore.core.daemons.takeover import (
+    AreOthersOff,
     AskPeerAgain,
     ObservePair,
     PairObservation,
@@ -18,11 +20,12 @@ from hacore.core.daemons.takeover import (
     confirm_others_off,
     distrust_replicas,
 )
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, dump
+from hacore.core.documents.generation import GENERATION_KEY, raise_generation
+from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, dump, members_of, settings_of
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import HacoreError, RefusedError, StoreError
+from hacore.core.errors import HacoreError, StoreError
 from hacore.core.evidence.reset import find_power_off_limit_s
-from hacore.core.membership import etcd_member
+from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     AskMembers,
@@ -41,7 +44,7 @@ from hacore.core.membership.machine_requests import (
     SwitchOff,
     WriteFile,
 )
-from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     WORKED_FILE,
     Clock,
@@ -66,6 +69,13 @@ MESSAGES = {
     "takeover.watching.current": "the store works",
     "takeover.watching.rejoin": "the other machine has continued alone; rejoining its store",
     "takeover.watching.maybe_old": f"waiting for the other machine, which may have newer data; {BY_HAND}",
+    "takeover.watching.give_up": "the other machine was recovered without this one; giving up this machine's store",
+    "takeover.watching.reset": "resetting this machine, because its services belong to an outdated store",
+    "takeover.watching.outdated": f"this machine's data is outdated; waiting to rejoin the other machine; {BY_HAND}",
+    "takeover.watching.recover_old": "stopping hacore and its services on this machine, because its data may be old",
+    "takeover.alone.wait": (
+        f"waiting until the other machine rejoins, or its devices report off: it may have continued alone; {BY_HAND}"
+    ),
     "takeover.watching.wait": "no quorum; a takeover needs a failed peer, a working etcd here, and an armed cluster",
     "takeover.suspecting.wait": f"the other machine has failed, but may return, or its devices fail; {BY_HAND}",
     "takeover.held.returned": "the other machine has returned",
@@ -74,16 +84,6 @@ MESSAGES = {
     "takeover.watching.release": "starting etcd",
 }
 """What operators see, by row."""
-
-
-def refuse_second_store() -> RequestGenerator[None]:
-    """Raise RefusedError if each machine of a pair has a store of its own, as after a wrong `hacore recover`."""
-    address, peer_address = (yield from etcd_member.read_own_address()), (yield from _find_peer_address())
-    if (yield from etcd_member.is_only_voter(address)) and (yield from etcd_member.is_only_voter(peer_address)):
-        raise RefusedError(
-            "both machines have continued alone; to give up this machine's store, run "
-            "`systemctl stop etcd` and `hacore join --replace`"
-        )
 
 
 def _find_peer_address() -> RequestGenerator[str]:
@@ -99,9 +99,15 @@ def read_note() -> RequestGenerator[PairSettings | None]:
         return None
 
 
-def _is_excluded() -> RequestGenerator[bool]:
-    address = yield from _find_peer_address()
-    return (yield from etcd_member.has_quorum(address)) and (yield from etcd_member.is_only_voter(address))
+def _compare_with_peer(seen: PairObservation) -> RequestGenerator[PairObservation]:
+    """Return the observation with what the peer's member shows, if that confirms a call."""
+    address, own = (yield from _find_peer_address()), (yield from etcd_member.read_generation())
+    other = yield from etcd_member.ask_for_generation(address)
+    if other is None or other < own:  # of two stores, only the older one gives way
+        return seen
+    if other > own:
+        return replace(seen, newer_generation=other)
+    return replace(seen, is_excluded=(yield from etcd_member.is_only_voter(address)))
 
 
 class TakeoverSteps:
@@ -119,6 +125,8 @@ class TakeoverSteps:
             protocol.FORCE_MEMBER: etcd_member.force_member,
             protocol.CONFIRM_OTHERS_OFF: self._confirm_others_off,
             protocol.CLEAR_DECISION: etcd_member.clear_decision,
+            protocol.MARK_OUTDATED: lambda: generations.give_up_store(takeover.seen.newer_generation),
+            protocol.RESET_MACHINE: generations.reset_machine,
             protocol.REJOIN_STORE: self._rejoin,
         }
 
@@ -138,6 +146,8 @@ class TakeoverSteps:
                 return (yield from self._observe())
             case AskPeerAgain(peer):
                 return (yield from PingNodes()).get(peer)
+            case AreOthersOff():
+                return (yield from self._are_others_off())
             case TakeoverStep(action):
                 return (yield from self._take_step(action))
             case RowFired(row):
@@ -154,19 +164,29 @@ class TakeoverSteps:
         has_decision = yield from HasPath(etcd_member.DECISION_FILE)
         is_held = yield from HasPath(etcd_member.HOLD_FILE)
         noted = yield from read_note()
-        if has_decision or is_held:
+        if has_decision or is_held or self._takeover.is_recovery_requested:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
+        if (yield from HasPath(etcd_member.OUTDATED_FILE)):
+            return (yield from _compare_with_peer(PairObservation(is_outdated=True, noted=noted)))
         if (yield from self._read_documents()):
-            return PairObservation(member_confirms=True, noted=noted)
+            return (yield from self._observe_working_member(noted))
+        return (yield from self._observe_outage(noted))
+
+    def _observe_outage(self, noted: PairSettings | None) -> RequestGenerator[PairObservation]:
+        """Return the observation of a member that confirms no call."""
         member_works = yield from self._check_member()
         pinged_s = yield from ask(Clock())
         peer_failing_s = (yield from PingNodes()).get(noted.peer) if noted else None
         peer_answers = peer_failing_s is not None
-        if (noted is None or peer_answers) and (yield from _is_excluded()):
-            yield from RemovePath(etcd_member.CURRENT_FILE)  # it exists only after a wrong confirmation
-            return PairObservation(is_excluded=True)
         if noted is None:
-            return PairObservation()
+            return (yield from _compare_with_peer(PairObservation()))
+        if peer_answers:
+            compared = yield from _compare_with_peer(PairObservation(noted=noted))
+            if compared.is_excluded:  # a device has reported this machine off, although it was not
+                yield from RemovePath(etcd_member.CURRENT_FILE)
+                return PairObservation(is_excluded=True)
+            if compared.newer_generation:
+                return compared
         yield from MonitorDevices(noted.peer, noted.devices, answered_s=pinged_s if peer_answers else 0.0)
         return PairObservation(
             member_works=member_works,
@@ -187,6 +207,26 @@ class TakeoverSteps:
         except OSError:
             return False
         return is_answering
+
+    def _observe_working_member(self, noted: PairSettings | None) -> RequestGenerator[PairObservation]:
+        """Return the observation of a member that has just confirmed a call. If it is alone, so may be the peer."""
+        seen = PairObservation(member_confirms=True, noted=noted)
+        if noted:
+            return (yield from _compare_with_peer(seen)) if has_departed(self._snapshot, noted.peer) else seen
+        voters = [member for member in (yield from AskMembers(self._address)) if not member.is_learner]
+        if not voters:
+            return PairObservation()
+        # The first machine of a new pair is the only voter, too. But its peer has no data, and no heartbeat.
+        nodes = {key.split("/")[1] for key in self._snapshot.documents if key.startswith(heartbeat_key(""))}
+        if len(voters) > 1 or nodes <= {self._node}:
+            return seen
+        return (yield from _compare_with_peer(replace(seen, is_alone=True)))
+
+    def _are_others_off(self) -> RequestGenerator[bool]:
+        valid = leave_out_invalid(self._snapshot)
+        peers = {*members_of(valid)} - {self._node}
+        levels = settings_of(valid).fencing.get(min(peers), []) if len(peers) == 1 else []
+        return (yield from generations.is_reported_off(levels))
 
     def _read_documents(self) -> RequestGenerator[bool]:
         """Return whether this machine's member has confirmed a read."""
@@ -225,6 +265,10 @@ class TakeoverSteps:
         writes = confirm_others_off(snapshot, self._node)
         if (yield from etcd_member.may_be_old()):
             writes |= distrust_replicas(snapshot)
+        if number := (yield from etcd_member.read_new_generation()):
+            generation = raise_generation(snapshot, self._node, number)
+            yield from etcd_member.write_generation(generation.number)
+            writes[GENERATION_KEY] = dump(generation)
         for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
             if not isinstance((yield from CallStore(Transact({}, {key: value}), *forced)), Committed):
                 raise StoreError(f"the forced etcd member has not confirmed the write of {key}")

@@ -79,11 +79,16 @@ NO_OUTDATED_PROMOTION = PropertyDeclaration(
     "An outdated copy is never promoted: no replica that lacks a confirmed write becomes primary.",
 )
 NO_SPLIT_BRAIN = PropertyDeclaration("NoSplitBrain", "One of two replicas always has all confirmed writes.")
-ONE_STORE = PropertyDeclaration("OneStore", "At most one member of a pair can confirm calls without the other.")
-NO_LOST_WRITE = PropertyDeclaration("NoLostWrite", "The store of a pair keeps each write that it has confirmed.")
+ONE_STORE = PropertyDeclaration(
+    "OneStore", "While one machine of a pair serves a store of its own, the other serves none."
+)
+NO_LOST_WRITE = PropertyDeclaration(
+    "NoLostWrite", "The newest store of a pair keeps each confirmed write, unless an operator recovers an old member."
+)
 FORCED_IN_PRIVATE = PropertyDeclaration("ForcedInPrivate", "A member that was forced halfway never meets its peer.")
 TRUE_CONFIRMATION = PropertyDeclaration(
-    "TrueConfirmation", "A takeover confirms a node to be off only if the node was off after it last reached the store."
+    "TrueConfirmation",
+    "A takeover confirms a node to be off only if the node was off after it last reached that store.",
 )
 ONE_LOCK_OWNER = PropertyDeclaration(
     "OneLockOwner", "A node's lock is written only by the process that its token belongs to."

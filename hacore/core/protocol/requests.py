@@ -133,7 +133,7 @@ class Clock(Request[float]):
 
 @dataclass(frozen=True, slots=True)
 class WallClock(Request[float]):
-    """The time of day, in seconds since 1970. It is shown to operators; no decision depends on it."""
+    """The time of day, in seconds since 1970. It is shown to operators, and orders two recoveries of a store."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
+from hacore.node.runtime.generation_watch import GenerationWatch
 from hacore.node.runtime.lease_messages import LeaseServer, PeerDirectory
 from hacore.node.runtime.timing_watch import TimingWatch
 from hacore.services.registry import describe_service
@@ -57,6 +58,8 @@ class CrmHost(DaemonHost[Crm]):
         self.peers = LeaseServer(
             crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
         )
+        self.generations = GenerationWatch(directory, crm.node, self.store, self.fencing.list_powered)
+        self.peers.receive_notice = self.generations.receive_notice
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
         self.votes = VoteCounter(
             lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
@@ -72,6 +75,7 @@ class CrmHost(DaemonHost[Crm]):
     def observe_documents(self, snapshot: Snapshot) -> None:
         self.peers.observe(snapshot)
         self.fencing.monitor_devices(self.daemon.node, snapshot)
+        self.generations.observe(snapshot)
         self.timing_watch.observe(snapshot)
 
     def follow_round(self) -> None:
@@ -150,6 +154,10 @@ class FencingWorkers:
         """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
         known = (monitor for monitor in self._monitors if (monitor.target, monitor.device) == (target, device))
         return next(known, DeviceMonitor(target, device))
+
+    def list_powered(self, since_s: float) -> list[str]:
+        """Return the nodes of which a device has last reported on, and has done so after this time."""
+        return [it.target for it in self._monitors if it.history.on_s > since_s and not it.history.off_s]
 
     def power_off(self, request: PowerOff) -> None:
         """See :class:`PowerOff`."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import socket
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
@@ -110,12 +110,13 @@ class JoiningSupervisor(NodeSupervisor):
     """Starts no daemons, but handles signals and the logs of services while it waits for the store.
 
     ``is_reload`` means that this process has run the node before. :meth:`run` also raises MachineRefusedError.
+    ``explain_wait`` returns why the machine must not register yet, or "".
     """
 
-    def __init__(self, directory: Path, node: str, *, is_reload: bool) -> None:
+    def __init__(self, directory: Path, node: str, *, is_reload: bool, explain_wait: Callable[[], str] = str) -> None:
         super().__init__(directory, node, state_path(directory, node))
         self._is_reload, self._reported_problem = is_reload, ""
-        self.may_leave_services = is_reload
+        self.may_leave_services, self._explain_wait = is_reload, explain_wait
 
     @cached_property
     def _registration(self) -> Registration:
@@ -130,14 +131,16 @@ class JoiningSupervisor(NodeSupervisor):
             return
         registration = self._registration
         try:
-            if try_to_register(self.directory, registration):
+            if problem := self._explain_wait():
+                registration.record_outage()
+            elif try_to_register(self.directory, registration):
                 if not self._is_reload:
                     self._end_cluster_shutdown()
                 self.environment[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
                 self.environment[INSTANCE_VARIABLE] = registration.machine.instance
                 provide_watchdog(load_watchdog(self.directory), self.home)
                 self._execute(lock, "--joined", str(lock.fd), str(self.home))
-            problem = f"checking that no other machine is running as {self.node}"
+            problem = problem or f"checking that no other machine is running as {self.node}"
         except (StoreError, ConfigError, TimingError) as error:
             problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
         if problem != self._reported_problem:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import MEMBERS, PEERS, SECRET_KEY, dump
+from hacore.core.documents.schema import LISTENERS, MEMBERS, SECRET_KEY, dump
 from hacore.core.protocol.requests import (
     WORKED_FILE,
     AskPeers,
@@ -56,7 +56,7 @@ MAX_ADDRESSES = 16
 
 
 def listener_key(node: str) -> str:
-    return f"{PEERS}node/{node}"
+    return LISTENERS + node
 
 
 class Listener(msgspec.Struct, frozen=True):
@@ -107,7 +107,11 @@ class PeerDirectory(msgspec.Struct, frozen=True):
         return all(listener.addresses == [LOOPBACK] for listener in self.listeners.values())
 
     def for_pings(self) -> PeerDirectory:
-        """Return the directory without the key for leases."""
+        """Return the directory with only the key for pings."""
+        return PeerDirectory(PeerKeys("", self.keys.ping), self.listeners)
+
+    def for_successor(self) -> PeerDirectory:
+        """Return the directory for a backup. A cluster that is restored from it sends notices to the old machines."""
         return PeerDirectory(self.keys._replace(lease=""), self.listeners)
 
     def save(self, home: Path) -> None:
@@ -132,7 +136,7 @@ REQUESTED_ROUND_INTERVAL_S = 0.2
 """Pings wake a CRM at most this often, because monitors without privileges can send them, and they can be replayed."""
 
 
-def _listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
+def listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_port: int = 0) -> PeerSocket:
     """Listen on the port that firewalls know, or else where the last process run did, or else on any port."""
     choices = [last_port] if config.is_local else [port, last_port]
     for choice in filter(None, choices):
@@ -160,7 +164,7 @@ class LeaseClient:
         self._nonce, self._sequence = secrets.token_hex(16), count(1)
         self._agreements: dict[str, int] = {}
         self._lock = threading.Lock()
-        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port + 1)
+        self._socket = listen(lambda: self._directory.keys, config, config.peers.port + 1)
         self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
         _receive_in_thread(self._socket, node, self._on_message)
 
@@ -202,6 +206,8 @@ class LeaseServer:
     ) -> None:
         self._node, self._config, self._home, self._store = node, config, home, store
         self._wake, self._watchdog_s = wake, watchdog_s
+        self.receive_notice: Callable[[int, Callable[[], None]], None] = lambda _number, _answer: None
+        """Gets the generation in a notice, and a function that answers it."""
         self._directory = PeerDirectory.load(home)
         self._arrived: dict[str, _Request] = {}
         self._collected: dict[str, _Request] = {}
@@ -214,7 +220,7 @@ class LeaseServer:
         self._disk_writer = BackgroundWriter()
         self._publisher = BackgroundTask(self._publish, "listener")
         last = self._directory.listeners.get(node)
-        self._socket = _listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
+        self._socket = listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
         self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
         _receive_in_thread(self._socket, node, self._on_message)
 
@@ -249,6 +255,10 @@ class LeaseServer:
             self._socket.send(PeerMessage("agree", self._node, request.peer, asked.nonce, request.number), source)
 
     def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
+        if message.generation:
+            answer = PeerMessage("pong", self._node, message.sender, message.nonce, message.number)
+            self.receive_notice(message.generation, partial(self._socket.send, answer, source))
+            return
         if self._store.is_replaced:  # no lease is extended without the node's own CRM, so its services end, too
             return
         if message.kind == "ping":
@@ -283,8 +293,11 @@ class PeerReport(NamedTuple):
     """See :attr:`PeerMessage.failing_s`."""
 
 
-def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerReport]:
-    """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers."""
+def ping_peers(directory: PeerDirectory, own_node: str = "", generation: int = 0) -> dict[str, PeerReport]:
+    """Ping every address of every CRM, and wait up to :data:`PING_TIMEOUT_S` for the answers.
+
+    With a ``generation``, the pings are notices: see :mod:`hacore.node.runtime.generation_watch`.
+    """
     reports = {node: PeerReport([], set()) for node in sorted(directory.listeners)}
     waiting = dict(
         enumerate((node, endpoint) for node in reports for endpoint in directory.find_endpoints(node, own_node))
@@ -292,7 +305,7 @@ def ping_peers(directory: PeerDirectory, own_node: str = "") -> dict[str, PeerRe
     nonce, until_s = secrets.token_hex(16), now_s() + PING_TIMEOUT_S
     with closing(PeerSocket(lambda: directory.keys, is_local=directory.is_local)) as socket:
         for number, (node, endpoint) in waiting.items():
-            socket.send(PeerMessage("ping", "", node, nonce, number), endpoint)
+            socket.send(PeerMessage("ping", "", node, nonce, number, generation=generation), endpoint)
         while waiting and (left_s := until_s - now_s()) > 0 and select.select([socket], [], [], left_s)[0]:
             pong, _ = socket.receive() or (None, None)
             if pong and (pong.kind, pong.nonce) == ("pong", nonce) and pong.number in waiting:

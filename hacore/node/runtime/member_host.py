@@ -21,8 +21,17 @@ from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, format_url
 from hacore.core.membership.machine_requests import PEER_PORT
-from hacore.core.protocol.requests import Clock, Handlers, Read, RequestGenerator, RowFired, Transact, Unavailable
-from hacore.linux.clock import now_s
+from hacore.core.protocol.requests import (
+    Clock,
+    Handlers,
+    Read,
+    RequestGenerator,
+    RowFired,
+    Transact,
+    Unavailable,
+    WallClock,
+)
+from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.peer_socket import find_addresses, has_carrier
 from hacore.linux.systemd_units import run_program
@@ -59,6 +68,7 @@ class MemberHost:
         self._stores: dict[tuple[str, int, float], Store] = {}
         self._handlers: Handlers = {
             Clock: lambda _: now_s(),
+            WallClock: lambda _: time_of_day_s(),
             RowFired: lambda _: None,
             requests.ReadFile: lambda it: _read_file(Path(it.path)),
             requests.HasPath: lambda it: Path(it.path).exists(),
@@ -68,7 +78,7 @@ class MemberHost:
             requests.MakeDirectory: lambda it: Path(it.path).mkdir(parents=True, exist_ok=True),
             requests.SyncDirectory: lambda it: sync_directory(Path(it.path)),
             requests.LoadConfig: lambda _: requests.MachineConfig(
-                load_config(directory).node, load_backend(directory).endpoints
+                load_config(directory).node, load_backend(directory).endpoints, load_config(directory).is_pair
             ),
             requests.Systemctl: lambda it: run_program("systemctl", *it.words, timeout_s=it.timeout_s),
             requests.Pause: lambda it: time.sleep(it.duration_s),
@@ -125,8 +135,9 @@ class MemberHost:
         except StoreError as problem:
             answer = Unavailable(str(problem))
         # A connection refuses a lower revision for ever, but the member may join another store before it answers again.
-        if isinstance(answer, Unavailable):
-            self.close()
+        key = request.address, request.port, request.timeout_s
+        if isinstance(answer, Unavailable) and key in self._stores:
+            self._stores.pop(key).close()
         return answer
 
     def _ping_nodes(self, _: requests.PingNodes) -> dict[str, float]:
@@ -147,10 +158,10 @@ def _remove_path(path: Path) -> None:
 
 
 @contextmanager
-def lock_member() -> Iterator[None]:
-    """Wait until no other command or takeover changes the member, and exclude them meanwhile."""
+def lock_member(*, waits: bool = True) -> Iterator[None]:
+    """Exclude other commands and the takeover from changing the member. Waits for them, or raises BlockingIOError."""
     with os.fdopen(open_lock_file(LOCK_FILE)) as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        fcntl.flock(lock, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
 
 

@@ -17,7 +17,7 @@ from hacore.core.documents.schema import dump
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.reset import PowerHistory, is_explicit
 from hacore.core.membership.etcd_member import CURRENT_FILE, read_own_address
-from hacore.core.membership.machine_requests import MonitorDevices, SwitchOff
+from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.protocol.requests import Handlers
 from hacore.linux.clock import now_s
@@ -53,6 +53,11 @@ def run_takeover(directory: Path) -> NoReturn:
         time.sleep(max(ROUND_S / 10, began_s + ROUND_S - now_s()))
 
 
+def _query_devices(request: QueryDevices) -> list[str]:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(lambda device: DeviceMonitor("", dump(device)).query(), request.devices))
+
+
 class PeerDevices:
     """Answers the requests to the fence devices of the other machine.
 
@@ -65,6 +70,7 @@ class PeerDevices:
         self.handlers: Handlers = {
             MonitorDevices: self._monitor_devices,
             QueryPeerPower: self._query_power,
+            QueryDevices: _query_devices,
             SwitchOff: self._switch_off,
         }
 

@@ -5,6 +5,7 @@ Like the real one, that unit obeys the drop-in as of the last reload, and etcd o
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
@@ -34,11 +35,11 @@ class SimMachine:
     server: EtcdServer
     disk: FakeDisk = field(default_factory=FakeDisk)
     enabled_units: set[str] = field(default_factory=set)
-    etcd_drop_in: dict[str, str] = field(default_factory=dict)
+    etcd_drop_in: str = ""
     etcd_job: int = 0
     """The number of the start of etcd that is in progress, or has succeeded; 0 while the unit is stopped."""
     processes: dict[str, SimProcess] = field(default_factory=dict)
-    """By kind: ``takeover``, ``node`` until the daemons start, and an operator's ``command``."""
+    """By kind: ``takeover``, ``node`` until the daemons start, then ``notices``, and an operator's ``command``."""
     lock_owner: SimProcess | None = None
     log: RaftLog | None = None
     """The store that the daemons of this boot use, unless hacore was stopped since."""
@@ -55,6 +56,8 @@ class SimMachine:
     """False: the fence device that switches this machine does not answer."""
     has_seen_peer_on: bool = False
     """The device of the other machine has reported on since this one booted."""
+    highest_notice: int = 0
+    """The highest generation that the process ``node`` has received since it last looked."""
     is_full: bool = False
     """The disk takes no new file."""
     ignores_stops: bool = False
@@ -79,7 +82,7 @@ class SimMachine:
         return isinstance(data, MemberData) and [it.id for it in data.state.list_voters()] == [data.id]
 
     def reload_units(self) -> None:
-        self.etcd_drop_in = _parse(self.disk.read(UNIT_FILE))
+        self.etcd_drop_in = self.disk.read(UNIT_FILE)
 
     def stop_etcd(self, now_s: float) -> None:
         self.etcd_job = 0
@@ -103,10 +106,11 @@ class EtcdUnits:
 
     def start(self, machine: SimMachine) -> None:
         """Begin a start, unless the unit is active, or its condition fails."""
-        if machine.etcd_job or machine.etcd_drop_in.get("ConditionPathExists", "!")[1:] in machine.disk.files:
+        blocking = re.findall("^ConditionPathExists=!(.*)", machine.etcd_drop_in, re.MULTILINE)
+        if machine.etcd_job or machine.disk.files.keys() & blocking:
             return
         job = machine.etcd_job = self._sim.next_number()
-        extra_file = machine.etcd_drop_in.get("EnvironmentFile", "-")[1:]
+        extra_file = _parse(machine.etcd_drop_in).get("EnvironmentFile", "-")[1:]
         settings = _parse(machine.disk.read(SETTINGS_FILE)) | _parse(machine.disk.read(extra_file))
 
         def launch() -> None:
@@ -116,7 +120,7 @@ class EtcdUnits:
         def restart() -> None:
             if machine.etcd_job == job:
                 machine.etcd_job = 0
-                if machine.etcd_drop_in.get("Restart") == "always":
+                if _parse(machine.etcd_drop_in).get("Restart") == "always":
                     self.start(machine)
 
         self._sim.schedule(self._sim.rng.uniform(*ETCD_START_S), launch)

@@ -29,6 +29,7 @@ from hacore.core.protocol.requests import (
     RequestGenerator,
     RowFired,
     Transact,
+    WallClock,
 )
 from hacore_lab.sim.members.fake_disk import VOLATILE
 from hacore_lab.sim.members.fake_etcd import FakeEtcd, MemberData, change_members
@@ -55,6 +56,7 @@ class MachineControl(Simulator, ABC):
     """The simulator, as far as the handlers depend on it."""
 
     machines: dict[str, SimMachine]
+    is_pair: bool
     etcd: FakeEtcd
     etcd_units: EtcdUnits
     are_devices_cut: bool
@@ -98,7 +100,7 @@ class MachineHandlers:
             requests.RenamePath: self._rename,
             requests.MakeDirectory: lambda _: None,
             requests.SyncDirectory: self._sync,
-            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints),
+            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints, sim.is_pair),
             requests.Systemctl: self._run_systemctl,
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
             requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
@@ -114,6 +116,7 @@ class MachineHandlers:
             requests.HasCarrier: lambda _: not machine.node.cut_off,
             requests.MonitorDevices: self._monitor_devices,
             QueryPeerPower: self._query_power,
+            requests.QueryDevices: self._query_devices,
             requests.SwitchOff: self._switch_off,
         }
 
@@ -132,7 +135,7 @@ class MachineHandlers:
                 is_new, self._last_row = request.row != self._last_row, request.row
                 if is_new:  # an idle round would fill the log
                     yield request
-            elif isinstance(request, Clock | Wait):
+            elif isinstance(request, Clock | WallClock | Wait):
                 answer = yield request
             else:
                 yield request
@@ -180,6 +183,10 @@ class MachineHandlers:
         match request.words:
             case ["daemon-reload"]:
                 machine.reload_units()
+            case ["reboot", "--force", "--force"]:
+                sim.power_off(machine.node.name, "reset")
+                sim.reboot(machine.node.name)
+                yield Wait(0.0)  # the process has ended
             case ["enable", unit]:
                 machine.enabled_units.add(unit)
             case ["stop", "hacore"]:
@@ -284,21 +291,23 @@ class MachineHandlers:
 
     # ----------------------------------------------------------------------------------------------- fence devices
 
-    def _is_device_reached(self) -> bool:
-        return self._target is not None and self._target.has_device and not self._sim.are_devices_cut
+    def _is_device_reached(self, target: SimMachine) -> bool:
+        return target.has_device and not self._sim.are_devices_cut
 
-    def _reach_device(self, timeout_s: float) -> RequestGenerator[str]:
+    def _reach_device(self, target: SimMachine) -> RequestGenerator[str]:
         """Return the behaviour of the device; "" if it fails. An agent's call hangs until the network returns."""
         behaviour = self._sim.rng.choice(self._sim.handler.fence_devices.behaviours)
         yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
         if behaviour == "fails":
             return ""
-        is_reached = yield from self.wait_for(lambda: behaviour != "hangs" and self._is_device_reached(), timeout_s)
+        is_reached = yield from self.wait_for(
+            lambda: behaviour != "hangs" and self._is_device_reached(target), QUERY_TIMEOUT_S
+        )
         return behaviour if is_reached else ""
 
     def _monitor_devices(self, request: requests.MonitorDevices) -> None:
         self._target = self._sim.machines.get(request.target) if request.levels else None
-        if self._target and self._target.is_on and self._is_device_reached():
+        if self._target and self._target.is_on and self._is_device_reached(self._target):
             self._machine.has_seen_peer_on = True
 
     def _explain_doubt(self, *, was_off: bool) -> str:
@@ -306,16 +315,26 @@ class MachineHandlers:
             return "the device has not reported on"
         return explain_doubtful_switch(self._sim.handler.fence_devices.device, was_off=was_off)
 
-    def _query_power(self, _: QueryPeerPower) -> RequestGenerator[frozenset[str]]:
-        if not self._target or not (yield from self._reach_device(QUERY_TIMEOUT_S)):
-            return frozenset()
-        state = "on" if self._target.is_on else "off"
+    def _query(self, target: SimMachine | None) -> RequestGenerator[str]:
+        if not target or not (yield from self._reach_device(target)):
+            return ""
+        state = "on" if target.is_on else "off"
         yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
-        return frozenset() if self._explain_doubt(was_off=state == "off") else frozenset([state])
+        return state
+
+    def _query_devices(self, request: requests.QueryDevices) -> RequestGenerator[list[str]]:
+        states = []
+        for device in request.devices:
+            states.append((yield from self._query(self._sim.machines.get(str(device.parameters.get("ip"))))))  # noqa: PERF401 - a comprehension cannot yield
+        return states
+
+    def _query_power(self, _: QueryPeerPower) -> RequestGenerator[frozenset[str]]:
+        state = yield from self._query(self._target)
+        return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
     def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[None]:
         sim, target = self._sim, self._target
-        if not target or not (behaviour := (yield from self._reach_device(QUERY_TIMEOUT_S))):
+        if not target or not (behaviour := (yield from self._reach_device(target))):
             raise OperationFailedError("the fence device does not answer")
         if doubt := self._explain_doubt(was_off=not target.is_on):
             raise OperationFailedError(doubt)
@@ -323,7 +342,9 @@ class MachineHandlers:
             sim.log(self._machine.node.name, f"sends the command to switch {target.node.name} off")
             lag_s = sim.rng.uniform(0, MAX_LATE_S) if behaviour == "late" else sim.rng.uniform(*sim.power_lag_s)
             sim.schedule(lag_s, partial(sim.switch_off, target))
-        if not (yield from self.wait_for(lambda: self._is_device_reached() and not target.is_on, request.timeout_s)):
+        if not (
+            yield from self.wait_for(lambda: self._is_device_reached(target) and not target.is_on, request.timeout_s)
+        ):
             raise OperationFailedError("switched off, but the status is on")
         yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
 

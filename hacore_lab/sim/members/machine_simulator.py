@@ -14,32 +14,38 @@ disk and etcd. The daemons use whichever store their machine reaches. The run fa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
+from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, STATUS
-from hacore.core.errors import HacoreError, RefusedError
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership import etcd_member, recovery
+from hacore.core.membership import etcd_member, generations, recovery
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
-from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps, refuse_second_store
+from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Committed, Conflict, RequestGenerator, Transact, Votes
+from hacore.core.protocol.requests import JSON, Committed, Conflict, RequestGenerator, Snapshot, Transact, Votes
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState
 from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
-from hacore_lab.sim.node_links import MAX_SWITCH_S, fencing_setting
+from hacore_lab.sim.node_links import MAX_SWITCH_S
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.simulator import RESTART_DELAY_S
 from hacore_lab.table_stepper import use_table_stepper
+
+NOTICE_INTERVAL_S, REGISTRATION_S = 1.0, 2.0
+"""How often a CRM sends the generation to lost machines, and for how long a node waits before its daemons start."""
 
 Program = Callable[[MachineHandlers], RequestGenerator[Any]]
 
@@ -59,6 +65,7 @@ class SimBackup:
 
     documents: Mapping[str, JSON]
     authority: int
+    generation: int
 
 
 class MachineSimulator(MachineControl):
@@ -78,7 +85,9 @@ class MachineSimulator(MachineControl):
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
         if self.is_pair:
-            self.required_settings = {"fencing": fencing_setting(self.nodes)}
+            self.required_settings = {
+                "fencing": {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
+            }
         seen_only = (*MachineRequest.__subclasses__(), QueryPeerPower)
         self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
 
@@ -224,7 +233,7 @@ class MachineSimulator(MachineControl):
             process.alive = False
         machine.processes.clear()
         machine.stop_etcd(self.now)
-        machine.log, machine.firmware_job = None, 0
+        machine.log, machine.firmware_job, machine.highest_notice = None, 0, 0
         machine.has_written = machine.has_seen_peer_on = False
         is_orderly = reason in {"reboot", "shutdown"}
         machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
@@ -301,7 +310,9 @@ class MachineSimulator(MachineControl):
             return
         self.log(process, "KILLED")
         self.finish(process, None)
-        if unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
+        if process.kind == "notices":
+            self._spawn(machine, "notices", partial(self._watch_generation, machine))
+        elif unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
             boot = machine.node.boot_number
             restart = partial(self.start_unit, machine, unit)
             self.schedule(RESTART_DELAY_S, lambda: restart() if machine.node.boot_number == boot else None)
@@ -338,21 +349,54 @@ class MachineSimulator(MachineControl):
             yield Wait(max(ROUND_S / 10, began_s + ROUND_S - self.unskipped_s))
 
     def _start_node(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Run `hacore node` up to the start of the daemons. systemd repeats that after each error."""
+        """Run `hacore node` up to the start of the daemons, as its StartGuard does."""
+        ready_s = self.unskipped_s + REGISTRATION_S
         while True:
-            yield from host.wait_for(partial(self.can_reach_store, machine.node))
-            try:
-                if self.is_pair:
-                    yield from host.run(refuse_second_store())
-            except RefusedError:
-                yield Wait(RESTART_DELAY_S)
-                continue
-            if (group := self._find_group(machine.node)) and group[0].state.store[MEMBERS].revision:
+            group = self._find_group(machine.node)
+            snapshot = group[0].state.store.read(("",)) if group else Snapshot({}, 0)
+            number, machine.highest_notice = max(machine.highest_notice, generation_of(snapshot).number), 0
+            if number > (yield from host.run(etcd_member.read_generation())):
+                with suppress(HacoreError, OSError):
+                    yield from self._lock_member(machine, "node", host, generations.give_up_store(number))
+            if (
+                not snapshot[MEMBERS].revision
+                or self._send_notices(machine, snapshot)
+                or (yield from host.run(generations.explain_refusal(snapshot, needs_note=True)))
+            ):
+                ready_s = self.unskipped_s + REGISTRATION_S
+            elif self.unskipped_s >= ready_s:
                 break
-            yield Wait(RESTART_DELAY_S)
+            yield Wait(NOTICE_INTERVAL_S / 2)
         self._use_log(machine, group[0].log)
         machine.node.disabled_daemons.clear()
         super()._start_daemons(machine.node)
+        self._spawn(machine, "notices", partial(self._watch_generation, machine))
+
+    def _watch_generation(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+        """Do what the GenerationWatch of a CRM does."""
+        snapshot, saved_revision = Snapshot({}, 0), 0
+        while True:
+            if (crm := machine.node.daemons.get("crm")) and not crm.paused:
+                if machine.highest_notice > (yield from host.run(etcd_member.read_generation())):
+                    yield from host.run(generations.leave_running_store(machine.highest_notice))
+                snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
+                self._send_notices(machine, snapshot)
+                if snapshot[SETTINGS].revision != saved_revision:
+                    with suppress(OSError):
+                        yield from host.run(generations.save_devices(leave_out_invalid(snapshot)))
+                        saved_revision = snapshot[SETTINGS].revision
+            yield Wait(NOTICE_INTERVAL_S)
+
+    def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> bool:
+        """Send the generation to the lost machines. Returns whether the daemons of one of them have a lower one."""
+        number, is_answered = generation_of(snapshot).number, False
+        for name, other in self.machines.items():
+            is_reached = other is not machine and other.node.powered and machine.server.is_linked(other.server)
+            if number and is_reached and is_missing(snapshot, name):
+                other.highest_notice = max(other.highest_notice, number)
+                is_older = number > int(other.disk.read(etcd_member.GENERATION_FILE) or 0)
+                is_answered |= is_older and "crm" in other.node.daemons
+        return is_answered
 
     # ----------------------------------------------------------------------------------------- operators' commands
 
@@ -382,12 +426,15 @@ class MachineSimulator(MachineControl):
         """Run `hacore recover --yes`."""
         machine, steps = self.machines[name], recovery.recover_member(self._make_takeover())
         machine.is_confirmed = True
+        if self.is_pair:
+            self.start_unit(machine, "hacore-takeover")
         return self._run_command(name, "recover", lambda host: self._lock_member(machine, "command", host, steps))
 
     def save_backup(self) -> SimBackup:
         """Run `hacore backup`."""
         documents = recovery.select_documents(self.store.read(("",))) | {MEMBERS: list(self.nodes)}
-        return SimBackup(documents, max(server.authority for server in self.etcd.servers))
+        authority = max(server.authority for server in self.etcd.servers)
+        return SimBackup(documents, authority, generation_of(self.store.read((GENERATION_KEY,))).number)
 
     def restore(self, name: str, backup: SimBackup) -> OperatorCommand:
         """Run `hacore restore --yes` on a machine that was empty before the first attempt."""
@@ -403,7 +450,11 @@ class MachineSimulator(MachineControl):
         def run(host: MachineHandlers) -> RequestGenerator[list[str]]:
             host.ping_authority, host.handlers[recovery.CreateStore] = backup.authority, partial(create_store, host)
             addresses, is_repeated = [it.address for it in self.etcd.servers], server.authority > backup.authority
-            return host.run(recovery.restore_store(addresses, backup.documents, "restore", is_repeated=is_repeated))
+            documents = {
+                **backup.documents,
+                GENERATION_KEY: dump(Generation(choose_generation(backup.generation, self.now))),
+            }
+            return host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
 
         return self._run_command(name, "restore", run)
 

@@ -13,7 +13,6 @@ SERVICES = {"ct:1": "n1", "ct:2": "n2"}
 SEEDS = range(4)
 KNOWN_FAILURES = {
     "slow_reboot": "the departing machine keeps its vote",
-    "lone_boot": "the old machine serves its own store",
 }
 
 

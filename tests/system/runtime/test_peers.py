@@ -6,7 +6,7 @@ import signal
 import socket
 import sqlite3
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import count
 from pathlib import Path
@@ -100,6 +100,23 @@ def test_pong_shows_for_how_long_the_member_has_failed(alpha: Alpha, monkeypatch
     assert wait_until(ping).failing_s == 0
     (alpha.home / "worked").write_text(str(now_s() - 60))
     assert wait_until(ping).failing_s >= 60
+
+
+def test_only_an_authentic_notice_is_received(alpha: Alpha) -> None:
+    received = []
+
+    def receive(number: int, answer: Callable[[], None]) -> None:
+        received.append(number)
+        answer()
+
+    alpha.server.receive_notice = receive
+    keys, notice = alpha.directory.keys, PeerMessage("ping", "", "alpha", "nonce", 0, generation=5)
+    assert not wait_until(alpha.load_monitor_copy).keys.notice
+    for forged in (keys._replace(notice=keys.ping), PeerKeys.derive("0" * 64)):
+        alpha.deliver(notice, forged)
+    assert received == []
+    wait_until(lambda: ping_peers(alpha.directory.for_successor(), generation=7)["alpha"].addresses)
+    assert {*received} == {7}
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:

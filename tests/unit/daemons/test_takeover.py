@@ -9,6 +9,7 @@ from msgspec import structs
 
 from hacore.core.daemons.takeover import (
     TURNS_WITHOUT_LINK,
+    AreOthersOff,
     AskPeerAgain,
     ObservePair,
     PairObservation,
@@ -115,6 +116,11 @@ def test_peer_is_asked_again_before_its_power_off(first: int | None, second: int
     [
         ({}, [table.HOLD_MEMBER]),
         ({"noted": None}, []),
+        ({"member_confirms": True, "is_alone": True}, [table.NOTE_CURRENT]),
+        ({"member_confirms": True, "newer_generation": 7}, [table.MARK_OUTDATED]),
+        ({"is_outdated": True, "is_excluded": True, "newer_generation": 7}, [table.RESET_MACHINE]),
+        ({"noted": None, "is_outdated": True, "is_excluded": True}, [table.REJOIN_STORE]),
+        ({"noted": None, "is_outdated": True, "member_confirms": True}, []),
         ({"noted": structs.replace(NOTED, is_armed=False)}, []),
         ({"member_works": False}, []),
         ({"noted": None, "is_excluded": True}, [table.REJOIN_STORE]),
@@ -206,6 +212,14 @@ def test_machine_with_more_services_is_first_and_then_the_first_name(placement: 
 def test_machines_that_have_read_different_documents_never_have_the_same_turn() -> None:
     for one, other in product(FIRST_BY_PLACEMENT, repeat=2):
         assert (find_turn_with("a", "b", one) - find_turn_with("b", "a", other)) % TURNS_WITHOUT_LINK
+
+
+@pytest.mark.parametrize("is_peer_off", [False, True])
+def test_only_voter_is_current_after_a_boot_only_if_its_peer_is_off(is_peer_off: bool) -> None:
+    bench = Bench()
+    bench.answers[AreOthersOff] = is_peer_off
+    actions = bench.run_round(101, noted=None, member_confirms=True, is_alone=True)
+    assert actions == ([table.NOTE_CURRENT] if is_peer_off else [])
 
 
 def test_confirmation_names_the_revision_of_each_other_lock() -> None:

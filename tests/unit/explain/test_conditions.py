@@ -150,6 +150,8 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.DECISIONS_BLOCKED: Example(documents={RESOURCES: "damaged"}),
     WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd(problem="no answer")}),
     **{code: Example(view={"etcd": health}) for code, health in ETCD_EXAMPLES.items()},
+    WarningCode.MACHINE_OUTDATED: Example(view={"outdated_machine": ("this machine is outdated", "join again")}),
+    WarningCode.LOST_MACHINE_RETURNED: Example(documents={"lost/node2": {"node1": "powered"}}),
     WarningCode.AUTHORITY_SINGLE_COPY: Example(documents={"authority/node1": True, "authority/node2": False}),
     WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example(documents={PAIR_KEY: True}),
     WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),

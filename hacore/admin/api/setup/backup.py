@@ -20,8 +20,10 @@ from hacore.admin.api.setup import CommonSettings, Report, Setup, list_secret_fi
 from hacore.admin.api.setup.create import start_first_member
 from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
 from hacore.core.documents.schema import (
     MEMBERS,
+    dump,
     members_of,
     resources_of,
 )
@@ -50,7 +52,8 @@ class Backup(msgspec.Struct, frozen=True):
     addresses: dict[str, str]
     """Of the etcd members, by node or witness."""
     peers: PeerDirectory
-    """For checking that the old nodes are silent."""
+    """For checking that the old nodes are silent, and for telling those that return about the new cluster."""
+    generation: int
     common: CommonSettings
     documents: dict[str, Any]
 
@@ -79,7 +82,9 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
     documents = select_documents(snapshot)
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
-    backup = Backup(made_at, members_of(valid), addresses, peers.for_pings(), common, documents)
+    backup = Backup(
+        made_at, members_of(valid), addresses, peers.for_successor(), generation_of(snapshot).number, common, documents
+    )
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)
@@ -152,7 +157,8 @@ def restore_backup(
         PingNodes: lambda _: find_answering(backup.peers),
         CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
     }
-    documents = {**backup.documents, MEMBERS: backup.nodes}
+    generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_cluster=dump(backup.peers))
+    documents = {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
     command = f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
     steps = restore_store(backup.addresses.values(), documents, command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)

@@ -13,6 +13,7 @@ from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.core.membership.etcd_member import read_setting
 from hacore.core.membership.recovery import recover_member
+from hacore.core.membership.unit_control import control_unit
 from hacore.node.config.machine import load_config
 from hacore.node.runtime.member_host import lock_member, run_steps
 from hacore.node.runtime.takeover_host import PeerDevices
@@ -26,6 +27,8 @@ def recover_store(directory: Path, report: Report = lambda _: None) -> Setup:
     is changed, if one of them answers. After an OperationFailedError or an interruption, it can be called again.
     """
     check_system(directory)
+    if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
+        run_steps(directory, control_unit("start", "hacore-takeover"))
     with lock_member():
         run_steps(directory, recover_member(Takeover()), report, PeerDevices().handlers)
     voters = [run_steps(directory, read_setting("ETCD_NAME"))]

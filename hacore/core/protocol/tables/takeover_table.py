@@ -26,7 +26,13 @@ is only an outage of the store, because there is always one store, and it loses 
 6. A forced member drops its newest writes, even confirmed ones, but none that a later confirmed write has followed. So
    in a pair, the store's driver answers a call only after such a *barrier*.
 7. A member that the store has excluded returns empty. It is current again once it votes.
-8. An operator's confirmation replaces the device: `hacore recover` holds the member and records the decision.
+8. An operator's confirmation replaces the device: `hacore recover` runs this table, also in larger clusters. It accepts
+   a member that is not current. The peer's disk may then have a store of its own, so two stores can exist.
+9. So a machine starts its daemons only once its member is current, and a member that boots as the only voter needs
+   evidence for that: the peer has rejoined, or was off at some moment since this boot. Two machines cannot each have
+   been on since the other was off.
+10. `hacore recover` raises the store's *generation*. Of two stores, the machine with the lower generation marks its
+    member as outdated, and rejoins. If it has been serving, it is reset first, which ends its services.
 
 The LRMs of a pair list only themselves in their locks. So services keep running during a takeover and without one, and
 a lost node's services are recovered only when it is verified to be off, or has returned.
@@ -40,7 +46,7 @@ MEMBER_CONFIRMS = Fact(
 MEMBER_EXCLUDED = Fact(
     "MEMBER_EXCLUDED",
     FactSource.DEVICE,
-    "The peer's etcd member has just confirmed a call, and has then listed itself as the only one that votes.",
+    "The peer's etcd member has just confirmed a call, has no lower generation, and lists itself as the only voter.",
 )
 MEMBER_CURRENT = Fact(
     "MEMBER_CURRENT", FactSource.DEVICE, "This machine's etcd member is noted as current. A boot ends that."
@@ -70,6 +76,22 @@ RETRY_TOO_EARLY = Fact(
 )
 DEVICE_ANSWERS = Fact("DEVICE_ANSWERS", FactSource.DEVICE, "A fence device of the peer has just reported its power.")
 DEVICE_REPORTS_OFF = Fact("DEVICE_REPORTS_OFF", FactSource.DEVICE, "All devices that have answered report off.")
+MEMBER_ALONE = Fact(
+    "MEMBER_ALONE", FactSource.DEVICE, "The member has confirmed as the only voter, and the peer was once a node."
+)
+MEMBER_OUTDATED = Fact("MEMBER_OUTDATED", FactSource.DEVICE, "This machine's disk marks its etcd member as outdated.")
+NEWER_STORE = Fact(
+    "NEWER_STORE", FactSource.DEVICE, "The peer's etcd member has just confirmed a higher generation than the disk has."
+)
+RECOVERY_REQUESTED = Fact(
+    "RECOVERY_REQUESTED", FactSource.LOCAL, "This process is `hacore recover`, and has recorded no decision yet."
+)
+OTHERS_OFF = Fact(
+    "OTHERS_OFF",
+    FactSource.DEVICE,
+    "In `hacore recover`: an operator has confirmed that the others are off, and none has answered since the hold. "
+    "Otherwise: all devices of one of the peer's levels have just reported off, and none on.",
+)
 STEP_DONE = Fact("STEP_DONE", FactSource.LOCAL, "The last action has succeeded. After a failure, it may be half done.")
 
 NOTE_CURRENT = Action("NOTE_CURRENT", Scope.DEVICE, "Note until the next boot that the member is current.")
@@ -82,6 +104,10 @@ CONFIRM_OTHERS_OFF = Action(
     "CONFIRM_OTHERS_OFF", Scope.DEVICE, "Write to the forced member that the other nodes are confirmed to be off."
 )
 CLEAR_DECISION = Action("CLEAR_DECISION", Scope.DEVICE, "Remove the decision from the disk.")
+STOP_NODE = Action("STOP_NODE", Scope.DEVICE, "Stop hacore and its services on this machine.")
+RECORD_RECOVERY = Action("RECORD_RECOVERY", Scope.DEVICE, "Record the decision on disk, with a new generation.")
+MARK_OUTDATED = Action("MARK_OUTDATED", Scope.DEVICE, "Record that generation on disk, and keep the member down.")
+RESET_MACHINE = Action("RESET_MACHINE", Scope.DEVICE, "Reset this machine at once, as its watchdog would.")
 REJOIN_STORE = Action(
     "REJOIN_STORE",
     Scope.DEVICE,
@@ -105,6 +131,9 @@ TAKEOVER = Table(
         State("suspecting", "The peer has failed, so its devices are queried."),
         State("held", "The member was stopped, and the peer is asked once more."),
         State("switched", "The peer's devices have answered."),
+        State("alone", "The member has booted as the only voter, so the peer's devices are queried."),
+        State("stopped", "The node was stopped for a recovery."),
+        State("recovering", "The member was stopped for a recovery, and the other machines are checked again."),
         State("forced", "The member was started alone."),
         State("confirmed", "The confirmation was written."),
         State("closing", "The forced member was stopped."),
@@ -120,7 +149,31 @@ TAKEOVER = Table(
             ends_round=True,
             why="a takeover is complete, or was given up",
         ),
-        Row("takeover.watching.current", "watching", MEMBER_CONFIRMS, "watching", do=(NOTE_CURRENT,), ends_round=True),
+        Row(
+            "takeover.watching.recover",
+            "watching",
+            RECOVERY_REQUESTED & MEMBER_CURRENT,
+            "recovering",
+            do=(HOLD_MEMBER,),
+        ),
+        Row(
+            "takeover.watching.recover_old",
+            "watching",
+            RECOVERY_REQUESTED,
+            "stopped",
+            do=(STOP_NODE,),
+            why="the member's documents may be older than this machine's services",
+        ),
+        Row(
+            "takeover.watching.reset",
+            "watching",
+            MEMBER_OUTDATED & MEMBER_CURRENT,
+            "watching",
+            do=(RESET_MACHINE,),
+            ends_round=True,
+            why="the newer store has this machine confirmed as off, and starts its services",
+        ),
+        Row("takeover.watching.give_up", "watching", NEWER_STORE, "watching", do=(MARK_OUTDATED,), ends_round=True),
         Row(
             "takeover.watching.rejoin",
             "watching",
@@ -129,6 +182,15 @@ TAKEOVER = Table(
             do=(REJOIN_STORE,),
             ends_round=True,
         ),
+        Row("takeover.watching.outdated", "watching", MEMBER_OUTDATED, "watching", ends_round=True),
+        Row(
+            "takeover.watching.alone",
+            "watching",
+            MEMBER_CONFIRMS & MEMBER_ALONE & ~MEMBER_CURRENT,
+            "alone",
+            why="an operator may have recovered the peer while this machine was off",
+        ),
+        Row("takeover.watching.current", "watching", MEMBER_CONFIRMS, "watching", do=(NOTE_CURRENT,), ends_round=True),
         Row(
             "takeover.watching.maybe_old",
             "watching",
@@ -166,6 +228,11 @@ TAKEOVER = Table(
         ),
         *_step_rows("held", SWITCH_PEER_OFF, "switched"),
         *_step_rows("switched", RECORD_DECISION, "watching"),
+        Row("takeover.alone.resume", "alone", OTHERS_OFF, "watching", do=(NOTE_CURRENT,), ends_round=True),
+        Row("takeover.alone.wait", "alone", ALWAYS, "watching", ends_round=True),
+        *_step_rows("stopped", HOLD_MEMBER, "recovering"),
+        Row("takeover.recovering.decide", "recovering", STEP_DONE & OTHERS_OFF, "watching", do=(RECORD_RECOVERY,)),
+        Row("takeover.recovering.refuse", "recovering", ALWAYS, "watching", ends_round=True),
         *_step_rows("forced", CONFIRM_OTHERS_OFF, "confirmed"),
         *_step_rows("confirmed", HOLD_MEMBER, "closing"),
         *_step_rows("closing", CLEAR_DECISION, "watching"),

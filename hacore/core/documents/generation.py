@@ -1,0 +1,61 @@
+"""The generation of a store: which of two stores with a common past is the one that counts.
+
+`hacore recover` and `hacore restore` continue without machines that are off at that moment. These keep their data, and
+their power may return. So both commands raise the generation; nothing else does.
+:mod:`hacore.core.membership.generations` has what a machine does about it.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from hacore.core.documents.schema import LISTENERS
+from hacore.core.protocol.locks import heartbeat_key, is_switched_off
+from hacore.core.protocol.requests import JSON, Snapshot
+
+GENERATION_KEY = "generation"
+MICROSECONDS = 1_000_000
+
+
+class Generation(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The document. A store that was never recovered or restored has none, which is generation 0."""
+
+    number: int = 0
+    lost: dict[str, JSON] = {}
+    """By node that a recovery has left behind: where its CRM has listened. That outlasts the node's removal."""
+    old_cluster: dict[str, JSON] = {}
+    """After a restore: the listeners and the keys of the old cluster, whose machines accept no others."""
+
+
+def generation_of(snapshot: Snapshot) -> Generation:
+    """Return the store's generation; 0 if its document is absent or invalid."""
+    try:
+        return msgspec.convert(snapshot[GENERATION_KEY].value, Generation)
+    except msgspec.ValidationError:
+        return Generation()
+
+
+def choose_generation(previous: int, time_of_day_s: float) -> int:
+    """Return a higher generation than ``previous``: the time in microseconds, unless the clock is behind.
+
+    Two machines can each be recovered from the same store, while the other is off. With a counter they would be equal,
+    and with the time the later recovery counts. A wrong clock can reverse that, but still makes the two differ.
+    """
+    now = round(time_of_day_s * MICROSECONDS)
+    return max(now, previous + 1 + now % MICROSECONDS)
+
+
+def raise_generation(snapshot: Snapshot, node: str, number: int) -> Generation:
+    """Return the document for a recovery on ``node``, with at least this generation."""
+    old = generation_of(snapshot)
+    lost = dict(old.lost)
+    for key, document in snapshot.documents.items():
+        if key.startswith(LISTENERS):
+            lost[key.removeprefix(LISTENERS)] = document.value
+    lost.pop(node, None)
+    return Generation(max(number, old.number + 1), lost, old.old_cluster)
+
+
+def is_missing(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node has not run on this store since it was recovered or restored."""
+    return is_switched_off(snapshot, node) or not snapshot[heartbeat_key(node)].revision

@@ -1,0 +1,133 @@
+"""What a machine remembers of its store's generation, and what it does when it meets a higher one.
+
+Old machines once ran every service a second time after `hacore recover`, although each confirmation was true. The only
+guard asked the peer once, passed if the peer was silent, and remembered nothing.
+
+A machine takes the generation of the store that it joins. A higher one shows that the others have continued without it.
+It then marks its etcd member as outdated, and uses no lower generation again. Both are on disk, so they also hold
+after a boot without a network. A lower generation never changes anything, so an old message is harmless.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import chain
+
+import msgspec
+
+from hacore.core.documents.generation import generation_of
+from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
+from hacore.core.evidence.reset import is_explicit
+from hacore.core.membership import etcd_member
+from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation
+from hacore.core.membership.machine_requests import (
+    HasPath,
+    LoadConfig,
+    QueryDevices,
+    ReadFile,
+    SyncDirectory,
+    Systemctl,
+    WriteFile,
+)
+from hacore.core.membership.unit_control import reload_units, stop_unit
+from hacore.core.protocol.requests import RequestGenerator, Snapshot
+
+STATE_DIRECTORY = "/var/lib/hacore"
+DEVICES_FILE = f"{STATE_DIRECTORY}/fence-devices.json"
+"""A copy of the setting ``fencing``, because `hacore recover` cannot read the store."""
+LEFT_BEHIND = "the cluster was recovered or restored without it"
+REJOIN_ADVICE = (
+    "run `hacore join root@NODE --replace` here, with a NODE that has continued; after `hacore restore`, first empty "
+    "this machine as docs/howto/backup.md shows; if the newer store is lost for good, run `hacore recover`"
+)
+
+
+def _record_higher_generation(number: int) -> RequestGenerator[None]:
+    """Remember that this generation exists, and that the member's data does not belong to it."""
+    if (yield from etcd_member.has_etcd_data()):  # first, because afterwards the generation is no longer higher
+        yield from etcd_member.install_unit_settings()
+        yield from WriteFile(OUTDATED_FILE, "")
+        yield from SyncDirectory(etcd_member.ETCD_DIRECTORY)
+    yield from etcd_member.write_generation(number)
+
+
+def give_up_store(number: int) -> RequestGenerator[None]:
+    """Record a higher generation, and stop the member, so that other old machines get no quorum from it."""
+    if number <= (yield from read_generation()):  # the member has rejoined since the number was observed
+        return
+    yield from _record_higher_generation(number)
+    if (yield from HasPath(OUTDATED_FILE)):
+        yield from reload_units()
+        yield from stop_unit("etcd", etcd_member.STOP_TIMEOUT_S)
+
+
+def reset_machine() -> RequestGenerator[None]:
+    """Reset the machine without stopping anything. An orderly stop could hang, or leave frozen services running."""
+    yield from Systemctl(("reboot", "--force", "--force"))
+
+
+def leave_running_store(number: int) -> RequestGenerator[None]:
+    """Record a higher generation, and reset the machine even if that fails: its services may be running twice."""
+    with suppress(OSError):
+        yield from _record_higher_generation(number)
+    yield from reset_machine()
+
+
+def explain_refusal(snapshot: Snapshot | None, *, needs_note: bool) -> RequestGenerator[tuple[str, str] | None]:
+    """Return why this machine must start no daemons, and the remedy; or None. ``snapshot``: of any store that answers.
+
+    ``needs_note``: also check that the member of a pair is current.
+    """
+    if (yield from HasPath(OUTDATED_FILE)):
+        return f"this machine is outdated, and runs no services: {LEFT_BEHIND}", REJOIN_ADVICE
+    if snapshot is None:
+        return None
+    if generation_of(snapshot).number < (yield from read_generation()):
+        remedy = (
+            f"switch the machines of that store off, or {REJOIN_ADVICE}; to use it anyway, delete {GENERATION_FILE}"
+        )
+        return f"the store that answers this machine is outdated: {LEFT_BEHIND}", remedy
+    if needs_note and (yield from _lacks_note(snapshot)):
+        problem = "this machine starts no services yet, because the other one may have continued without it"
+        return problem, "see `systemctl status hacore-takeover`; if the other machine is off, run `hacore recover`"
+    return None
+
+
+def _lacks_note(snapshot: Snapshot) -> RequestGenerator[bool]:
+    # A pair may have begun or ended while this machine was off, and only its daemons correct hacore.toml.
+    if snapshot[PAIR_KEY].value is not True or not (yield from etcd_member.has_etcd_data()):
+        return False
+    return (yield from LoadConfig()).is_pair and not (yield from HasPath(etcd_member.CURRENT_FILE))
+
+
+# --------------------------------------------------------------------------------------------- the others' devices
+
+
+def is_reported_off(levels: Sequence[Sequence[FenceDevice]]) -> RequestGenerator[bool]:
+    """Whether all devices of one level say explicitly that their machine is off, and no device reports on."""
+    devices = [*chain.from_iterable(levels)]
+    states = yield from QueryDevices(devices)
+    off = [
+        device for device, state in zip(devices, states, strict=True) if state == "off" and is_explicit(dump(device))
+    ]
+    return "on" not in states and any(level and all(device in off for device in level) for level in levels)
+
+
+def save_devices(snapshot: Snapshot) -> RequestGenerator[None]:
+    """Copy the fence devices in valid documents to the disk, if they have changed."""
+    text = msgspec.json.encode(settings_of(snapshot).fencing).decode()
+    if text != ((yield from ReadFile(DEVICES_FILE)) or "{}"):
+        yield from WriteFile(DEVICES_FILE, text, 0o600)
+        yield from SyncDirectory(STATE_DIRECTORY)
+
+
+def find_powered_nodes(own_node: str) -> RequestGenerator[list[str]]:
+    """Return the other nodes of which a saved device reports on."""
+    try:
+        fencing = msgspec.json.decode((yield from ReadFile(DEVICES_FILE)), type=dict[str, list[list[FenceDevice]]])
+    except msgspec.DecodeError:
+        return []
+    asked = [(node, device) for node in sorted(fencing.keys() - {own_node}) for device in chain(*fencing[node])]
+    states = yield from QueryDevices([device for _, device in asked])
+    return [node for (node, _), state in zip(asked, states, strict=True) if state == "on"]

@@ -1,0 +1,211 @@
+"""Machines that `hacore recover` has left behind get their power back. The simulator checks that one store serves."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import ONE_STORE
+from hacore.core.protocol.tables.takeover_table import TAKEOVER
+from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
+from hacore_lab.sim.members.fake_etcd import RaftLog
+from hacore_lab.sim.members.fake_systemd import SimMachine
+from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
+from hacore_lab.sim.operators import Operator
+from hacore_lab.sim.state_checker import ViolationError
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import untraced
+
+pytestmark = [untraced, pytest.mark.thorough]
+SERVICES = {"ct:1": "n1", "ct:2": "n2"}
+
+
+class AlternatingStores(MachineSimulator):
+    """Accepts that a superseded store serves again, but not while another one does."""
+
+    def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
+        if log.is_used and log is not self.newest_log:
+            assert not any(other.log for other in self.machines.values() if other is not machine), self.format_log()
+            log.is_used, log.is_confirmed = False, True
+        super()._use_log(machine, log)
+
+
+class Room(SimulatedCluster):
+    """Machines that hold the store. Each one stays off until the test boots it."""
+
+    sim: MachineSimulator
+
+    def __init__(self, simulator: type[MachineSimulator] = MachineSimulator, **options: Any) -> None:
+        self.sim = simulator(1, timing=DEFAULT_TIMING, **options)
+        self.operator, self.sim.max_off_time_s = Operator(self.sim), 0.0
+        self.sim.handler.fence_devices.behaviours = ["works"]
+        self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
+        self.wait_until(60, lambda: self.operator.is_running(*SERVICES))
+        self.sim.run(3)
+
+    def switch_off(self, *names: str) -> None:
+        for name in names:
+            self.sim.power_off(name, "power")
+
+    def boot(self, *names: str) -> None:
+        for name in names:
+            self.sim.boot(name)
+
+    def finish(self, command: OperatorCommand) -> str:
+        """Wait for the end of the command, and return its error."""
+        self.wait_until(200, lambda: not command.process.alive)
+        return command.error
+
+    def recover(self, name: str) -> None:
+        assert not self.finish(self.sim.recover(name))
+        self.wait_for_services(name)
+
+    def wait_for_services(self, name: str) -> None:
+        self.wait_until(200, lambda: self.sim.nodes[name].running >= SERVICES.keys())
+
+    def wait_for_rejoin(self) -> None:
+        self.wait_until(200, lambda: not self.sim.find_store_problem() and self.operator.is_running(*SERVICES))
+
+    def is_outdated(self, name: str) -> bool:
+        """Whether the machine has recorded a higher generation, and has stopped its member."""
+        machine = self.sim.machines[name]
+        return OUTDATED_FILE in machine.disk.files and not machine.etcd_job
+
+    def assert_no_daemons(self, *names: str) -> None:
+        self.assert_never(60, lambda: any(self.sim.nodes[name].daemons for name in names))
+
+    def take_over(self) -> None:
+        """Let n1 continue alone, and then lose its power, too."""
+        self.switch_off("n2")
+        self.wait_for_services("n1")
+        self.switch_off("n1")
+
+    def make_two_stores(self) -> None:
+        """Leave n1 off with a store of its own, and n2 serving a newer one."""
+        self.take_over()
+        self.boot("n2")
+        self.recover("n2")
+
+
+def boot_cut_off(room: Room) -> None:
+    room.sim.cut("n1")
+    room.boot("n1")
+    room.assert_no_daemons("n1")
+    room.sim.heal("n1")
+
+
+def boot_then_lose_link(room: Room) -> None:
+    room.boot("n1")
+    room.wait_until(60, lambda: room.is_outdated("n1"))
+    room.sim.cut("n1")
+    room.switch_off("n1", "n2")
+    room.boot("n1")
+    room.assert_no_daemons("n1")  # although the device reports n2 off
+    room.sim.heal("n1")
+    room.boot("n2")
+
+
+def boot_both_cut_off(room: Room) -> None:
+    room.switch_off("n2")
+    room.sim.cut("n1")
+    room.boot("n1", "n2")
+    room.assert_no_daemons("n1", "n2")
+    room.sim.heal("n1")
+
+
+@pytest.mark.parametrize("bring_back", [boot_cut_off, boot_then_lose_link, boot_both_cut_off])
+def test_former_survivor_serves_nothing_until_it_has_rejoined(bring_back: Callable[[Room], None]) -> None:
+    room = Room()
+    room.make_two_stores()
+    bring_back(room)
+    room.wait_for_rejoin()
+    assert not room.is_outdated("n1")
+
+
+def test_only_voter_that_needs_no_evidence_is_noticed() -> None:
+    room = Room(tables={**TABLES, "takeover": TAKEOVER.replace_rows({"takeover.watching.alone": ()})})
+    room.make_two_stores()
+    with pytest.raises(ViolationError, match=ONE_STORE.name):
+        boot_cut_off(room)
+
+
+@pytest.mark.parametrize("evidence", ["device", "peer", "operator"])
+def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> None:
+    room = Room()
+    room.take_over()
+    room.sim.machines["n2"].has_device = False
+    room.boot("n1")
+    room.assert_no_daemons("n1")
+    if evidence == "device":
+        room.sim.machines["n2"].has_device = True
+    elif evidence == "peer":
+        room.boot("n2")
+    else:
+        room.recover("n1")
+    room.wait_until(200, lambda: room.operator.is_running(*SERVICES))
+
+
+def test_recovery_is_refused_while_a_device_reports_on() -> None:
+    room = Room()
+    room.switch_off("n2")
+    room.wait_for_services("n1")
+    room.sim.cut("n2")
+    room.boot("n2")
+    assert "the fence device of n1 reports on" in room.finish(room.sim.recover("n2"))
+    assert DECISION_FILE not in room.sim.machines["n2"].disk.files
+
+
+def test_older_store_that_has_resumed_gives_way() -> None:
+    room = Room(AlternatingStores)
+    room.make_two_stores()
+    newer = room.sim.store
+    room.switch_off("n2")
+    room.boot("n1")
+    room.wait_for_services("n1")
+    room.boot("n2")
+    room.wait_for_rejoin()
+    assert room.sim.store is newer
+
+
+def test_later_of_two_recoveries_counts() -> None:
+    room = Room()
+    room.switch_off("n1", "n2")
+    for name in ("n2", "n1"):
+        room.boot(name)
+        room.recover(name)
+        room.switch_off(name)
+    later = room.sim.store
+    room.boot("n1", "n2")
+    room.wait_for_rejoin()
+    assert room.sim.store is later
+
+
+def test_old_machine_remembers_a_higher_generation() -> None:
+    room, old = Room(nodes=3), ("n2", "n3")
+    room.switch_off(*old)
+    room.recover("n1")
+    room.boot(*old)
+    room.assert_no_daemons(*old)
+    room.sim.cut("n1")
+    room.switch_off(*old)
+    room.boot(*old)
+    room.assert_no_daemons(*old)
+    room.sim.heal("n1")
+    for name in old:
+        assert not room.finish(room.sim.join(name, "n1"))
+    room.wait_until(60, lambda: all(room.sim.nodes[name].daemons for name in old))
+
+
+def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
+    room = Room(nodes=3)
+    room.switch_off("n2", "n3")
+    room.recover("n1")
+    room.boot("n2")
+    room.wait_until(60, lambda: room.is_outdated("n2"))
+    room.switch_off("n1")
+    room.recover("n2")
+    room.boot("n1")
+    room.assert_no_daemons("n1")
+    assert room.is_outdated("n1")

@@ -1,0 +1,116 @@
+"""Machines that `hacore recover` or `hacore restore` has left behind get their power back."""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
+from tests.support.needs import needs
+from tests.support.waiting import wait_for
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
+from tests.system.deploy.pairs import GUIDE, PEERS, Site
+
+pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
+
+OLD = ("beta", "gamma")
+OUTDATED = "this machine is outdated"
+
+
+def wait_for_status(cluster: DeployedCluster, name: str, text: str) -> None:
+    wait_for(f"'{text}' on {name}", lambda: text in cluster.run(name, "hacore status").stdout, MAX_WAIT_S)
+
+
+def wait_for_services(site: Site, name: str) -> None:
+    def count_copies() -> int:
+        return len(site.cluster.run(name, "pgrep -xf 'sleep infinity'").stdout.split())
+
+    wait_for(f"both services on {name}", lambda: count_copies() == len(PEERS), MAX_WAIT_S)
+
+
+def boot(cluster: DeployedCluster, *names: str) -> None:
+    for name in names:
+        cluster.machines[name].boot("basic.target")
+
+
+def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
+    with ExitStack() as cleanup:
+        cluster = DeployedCluster(tmp_path, cleanup, package, 13, len(PEERS))
+        site = Site(cluster)
+        cleanup.enter_context(serve_bmcs(*site.switches.values()))
+        cleanup.callback(lambda: print(cluster.describe()))
+        for title, (block,) in read_steps(GUIDE):
+            cluster.run_section(title, [point_guide_to_bmcs(block, cluster.net.outside, site.switches.values())])
+        site.add_services()
+        site.wait_for_message("beta", "the store works")
+        site.power_off("alpha")
+        wait_for_services(site, "beta")
+        site.power_off("beta")
+        cluster.net.heal()
+        cluster.net.isolate(1)
+        boot(cluster, "alpha")
+        site.wait_for_message("alpha", "may have newer data")
+
+        site.in_firmware.add("beta")
+        assert "the fence device of beta reports on" in cluster.run("alpha", "hacore recover --yes").stderr
+        site.in_firmware.clear()
+        assert "Keep this one on" in cluster.run_ok("alpha", "hacore recover --yes")
+        wait_for_services(site, "alpha")
+
+        boot(cluster, "beta")  # its power returns before its link does
+        site.wait_for_message("beta", "it may have continued alone")
+        wait_for_status(cluster, "beta", "this machine starts no services yet")
+        wait_for_status(cluster, "alpha", "the lost machine of beta has power")
+        assert not cluster.machines["beta"].has_process("^sleep infinity")
+        site.repair()
+        cluster.settle()
+
+
+def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "The result")
+    site = Site(cluster, is_pair=False)
+    site.add_services()
+    for name in OLD:
+        site.power_off(name)
+    assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore recover --yes")
+    wait_for_services(site, "alpha")
+    own_starts = site.list_starts("alpha")
+
+    # Nothing can prevent this double run, but it ends with the cut.
+    cluster.net.heal()
+    cluster.net.isolate(0)
+    boot(cluster, *OLD)
+    wait_for("the second copy", (cluster.shared / "twice").exists, MAX_WAIT_S)
+    cluster.net.heal()
+    wait_for("the resets", lambda: not any(map(site.is_on, OLD)), MAX_WAIT_S)
+    (cluster.shared / "twice").unlink()
+
+    cluster.net.isolate(0)
+    boot(cluster, *OLD)
+    for name in OLD:
+        wait_for_status(cluster, name, OUTDATED)
+        assert cluster.run(name, "systemctl start etcd; systemctl is-active etcd").stdout == "inactive\n"
+    cluster.net.heal()
+    for name in OLD:
+        assert "hacore join root@NODE --replace" in cluster.run(name, "hacore status").stdout
+        cluster.run_ok(name, "hacore join root@alpha --replace --yes")
+    cluster.settle()
+    assert not (cluster.shared / "twice").exists()
+    assert len(site.list_starts("alpha")) <= len(own_starts) + 1, "only the old majority may have started it again"
+
+
+def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "The result")
+    site = Site(cluster, is_pair=False)
+    site.add_services()
+    cluster.run_ok("alpha", "hacore backup /srv/shared/cluster.hacore")
+    for name in OLD:
+        site.power_off(name)
+    cluster.destroy("alpha")
+    cluster.run_ok("alpha", f"{read_steps(PAGE)[0][1][0]}\nhacore restore /srv/shared/cluster.hacore --yes")
+    wait_for("the service", lambda: cluster.machines["alpha"].has_process("^sleep infinity"), MAX_WAIT_S)
+    starts = [*map(site.list_starts, PEERS)]
+
+    cluster.net.heal()
+    boot(cluster, *OLD)
+    wait_for("an outdated machine", lambda: any(OUTDATED in cluster.run(it, "hacore status").stdout for it in OLD), 120)
+    assert [*map(site.list_starts, PEERS)] == starts
+    assert not any(cluster.machines[name].has_process("daemon lrm") for name in OLD)

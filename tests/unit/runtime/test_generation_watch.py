@@ -1,0 +1,52 @@
+"""How a recovery chooses a generation, and which machines are then told about it."""
+
+import pytest
+
+from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
+from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
+from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.linux.peer_socket import PeerKeys
+from hacore.node.runtime.generation_watch import list_lost_machines
+from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listener_key
+
+SECRET, DOCKER = "1" * 64, "172.17.0.1"
+LISTENERS = {"a": Listener(["10.0.0.1", DOCKER], 9651), "b": Listener(["10.0.0.2", DOCKER], 9651)}
+CLUSTER: dict[str, JSON] = {
+    MEMBERS: ["a", "b"],
+    SECRET_KEY: {"secret": SECRET},
+    heartbeat_key("a"): {},
+    heartbeat_key("b"): {SWITCHED_OFF: True},
+    **{listener_key(node): dump(listener) for node, listener in LISTENERS.items()},
+}
+ONLY_B = {"b": Listener(["10.0.0.2"], 9651)}
+
+
+def make_snapshot(changes: dict[str, JSON]) -> Snapshot:
+    return Snapshot({key: Document(value, 1) for key, value in (CLUSTER | changes).items() if value is not None}, 1)
+
+
+RECOVERED = {GENERATION_KEY: dump(raise_generation(make_snapshot({}), "a", 5))}
+
+
+def test_generation_grows_whatever_the_clock_shows() -> None:
+    first = choose_generation(0, 1_800_000_000.0)
+    assert first < choose_generation(0, 1_800_000_000.5)
+    assert first < choose_generation(first, 0.0) < choose_generation(first, 7.25)
+    assert raise_generation(make_snapshot(RECOVERED), "a", 2).number == 6
+
+
+@pytest.mark.parametrize("changes", [{}, {MEMBERS: ["a"], listener_key("b"): None, heartbeat_key("b"): None}])
+def test_lost_machine_gets_notices_even_after_its_removal(changes: dict[str, JSON]) -> None:
+    assert list_lost_machines(make_snapshot(RECOVERED | changes)) == [PeerDirectory(PeerKeys.derive(SECRET), ONLY_B)]
+
+
+@pytest.mark.parametrize("changes", [{}, RECOVERED | {heartbeat_key("b"): {}}, {GENERATION_KEY: "damaged"}])
+def test_no_notice_is_sent_without_a_lost_machine(changes: dict[str, JSON]) -> None:
+    assert list_lost_machines(make_snapshot(changes)) == []
+
+
+def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
+    old = PeerDirectory(PeerKeys.derive("2" * 64), LISTENERS).for_successor()
+    restored = {GENERATION_KEY: dump(Generation(5, old_cluster=dump(old)))}
+    assert list_lost_machines(make_snapshot(restored)) == [PeerDirectory(old.keys, ONLY_B)]
