@@ -301,12 +301,16 @@ class Simulator(SimulatorControl):
                 return
         mux = node.daemons.get("mux")
         if mux is None or not mux.machine.deadlines:
-            how = node.shutdown_kind
-            self.power_off(node.name, how)
-            if how == "reboot":
-                self.reboot(node.name)
-            else:
-                self.power_on_later(node.name)
+            self._end_shutdown(node)
+
+    def _end_shutdown(self, node: Node) -> None:
+        """Do what follows the stop of hacore."""
+        how = node.shutdown_kind
+        self.power_off(node.name, how)
+        if how == "reboot":
+            self.reboot(node.name)
+        else:
+            self.power_on_later(node.name)
 
     def power_on_later(self, name: str) -> None:
         """Power on the node after a random time of up to ``max_off_time_s``; 0: never."""

@@ -7,6 +7,9 @@ power-off command is a loss of power. The model follows one write, which may be 
 1. A call is confirmed only with all members that vote, and not by a learner.
 2. After a barrier, each member that votes has marked all earlier entries as committed, on its disk.
 3. A forced start keeps the marked entries. The peer's removal is durable once the forced member has confirmed a write.
+4. A member's request to remove itself needs both members, and takes effect before that member confirms a later call, or
+   never. Of two such requests, at most one takes effect; the host's claim sees to that. A peer that forgets the removal
+   in a crash confirms nothing until it has made it again, as if it were stopped.
 
 And this of the host: MEMBER_CONFIRMS includes a barrier; a member starts only after the decision, or its removal, is
 durable; the daemon and `hacore recover` never run a round at the same time; and that command refuses a learner.
@@ -21,7 +24,7 @@ from collections.abc import Callable
 from functools import partial
 
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
-from hacore.core.protocol.table import Table
+from hacore.core.protocol.table import Action, Table
 from hacore.core.protocol.tables import takeover_table as protocol
 from model_check.language.model import BOOL, Context, Enum, Expr, Field, Model, every, implies, ite, lift
 from model_check.models.replica import NODE, PAIR, add_node_actions, is_in_pair, peer_of
@@ -45,6 +48,7 @@ FIELDS = (
     Field("noted", BOOL, (NODE,), False, "The member is noted as current, so the machine may serve."),
     Field("step_done", BOOL, (NODE,), False, "The daemon's last action has succeeded."),
     Field("rejoin", REJOIN, (NODE,), "idle", "The next step of the member's return."),
+    Field("removal", BOOL, (NODE,), False, "The member has requested its removal, which may still take effect."),
     Field("call", CALL, (), "unsent", "The call with the write that the model follows."),
     Field("entry", ENTRY, (NODE,), "absent", "Whether the member's log has that write, and marks it as committed."),
     Field("used_store", BOOL, (NODE,), False, "The machine has reached its peer's store since it was last off."),
@@ -58,7 +62,7 @@ def build_takeover_model(
     """Build the model, with its properties as invariants. The flags: whether a barrier follows these calls."""
     states = Enum("takeover", ("off", *table.by_state))
     model = Model("takeover", (*FIELDS, Field("takeover", states, (NODE,), "off", "The daemon's state in the table.")))
-    add_rows(model, _build_semantics(), table)
+    add_rows(model, _build_semantics(table), table)
     _add_machines(model, table.initial)
     _add_calls(model, has_write_barrier=has_write_barrier, has_probe_barrier=has_probe_barrier)
     _add_rejoin(model)
@@ -122,7 +126,7 @@ def _record_recovery(c: Context, n: Expr) -> None:
     c.call = ite(is_given_up, lift("unanswered", CALL), c.call)
     has_rejoined = (c.rejoin[peer_of(n)] == "adding") | (c.lists_peer[n] == "learner")  # so it has no store of its own
     c.superseded[:] = lambda m: (m == peer_of(n)) & ~has_rejoined
-    c.decided[n], c.rejoin[n] = True, "idle"
+    c.decided[n], c.rejoin[n], c.removal[n] = True, "idle", False
 
 
 def _start_member(c: Context, n: Expr) -> None:
@@ -134,6 +138,24 @@ def _start_member(c: Context, n: Expr) -> None:
     c.call = ite(is_forced & (c.call == "committed"), lift("unanswered", CALL), c.call)
 
 
+def _write_barrier(c: Context, n: Expr) -> None:
+    has_entry = (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer_of(n)] != "absent"))
+    c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), lift("marked", ENTRY), c.entry[m])
+
+
+def _request_removal(c: Context, n: Expr) -> None:
+    c.when(~_has_left(c, n))  # otherwise the peer's member is removed, and takes no request
+    c.removal[n] = True
+
+
+def _remove_member(c: Context, n: Expr) -> None:
+    """Commit the member's removal. It is an entry of the log, and so a barrier."""
+    c.when(~_is_alone(c, peer_of(n)), _can_confirm(c, peer_of(n)))
+    _write_barrier(c, peer_of(n))
+    c.lists_peer[peer_of(n)] = "removed"
+    c.removal[:] = lambda _: lift(False, BOOL)
+
+
 def _assign(field: str, value: object) -> Effect:
     def assign(c: Context, n: Expr) -> None:
         getattr(c, field)[n] = value
@@ -143,19 +165,34 @@ def _assign(field: str, value: object) -> Effect:
 
 def _list_outcomes(effect: Effect, first_part: Effect | None = None) -> list[ActionOutcome]:
     """Return the outcomes of an action. One that fails has no effect, all of it, or its first part."""
-
-    def make_outcome(name: str, part: Effect) -> ActionOutcome:
-        def perform(c: Context, n: Expr) -> None:
-            part(c, n)
-            c.step_done[n] = not name
-
-        return ActionOutcome(name, perform)
-
     parts = {"": effect, " (unanswered)": effect, " (half done)": first_part, " (fails)": lambda c, n: None}
-    return [make_outcome(name, part) for name, part in parts.items() if part]
+    return [ActionOutcome(name, part) for name, part in parts.items() if part]
 
 
-def _build_semantics() -> TableSemantics:
+def _note_success(table: Table, effects: dict[Action, list[ActionOutcome]]) -> dict[Action, list[ActionOutcome]]:
+    """Return the effects, of which those set ``step_done`` after which a row may read it."""
+
+    def extend(outcome: ActionOutcome) -> ActionOutcome:
+        def perform(c: Context, n: Expr) -> None:
+            outcome.effect(c, n)
+            c.step_done[n] = not outcome.name
+
+        return ActionOutcome(outcome.name, perform)
+
+    followed = {action for row in table.rows if row.target != table.initial for action in row.do}
+    return effects | {action: [*map(extend, effects[action])] for action in followed}
+
+
+def _enter_state(c: Context, state: str, n: Expr) -> str:
+    """Forget what no later row reads, which saves most of the states."""
+    if state == "watching":
+        c.step_done[n] = False
+    elif state == "leaving":  # another process than the one that rejoins
+        c.rejoin[n] = "idle"
+    return state
+
+
+def _build_semantics(table: Table) -> TableSemantics:
     def force(c: Context, n: Expr) -> None:
         c.held[n] = False
         _start_member(c, n)
@@ -164,11 +201,27 @@ def _build_semantics() -> TableSemantics:
         c.when(c.member[n] == "private")
         c.lists_peer[n], c.false_confirmation = "removed", c.used_store[peer_of(n)]
 
-    def enter(c: Context, target: str, n: Expr) -> str:
-        if target == "recovering":  # each recovery needs a confirmation of its own
-            c.found_off[n] = False
-        return target
-
+    effects = {
+        protocol.NOTE_CURRENT: _list_outcomes(_assign("noted", True)),
+        protocol.HOLD_MEMBER: _list_outcomes(_hold, _assign("held", True)),
+        protocol.RELEASE_MEMBER: _list_outcomes(_assign("held", False)),
+        protocol.SWITCH_PEER_OFF: _list_outcomes(lambda c, n: _switch_off(c, peer_of(n))),
+        protocol.RECORD_DECISION: _list_outcomes(_assign("decided", True)),
+        protocol.RECORD_RECOVERY: _list_outcomes(_record_recovery),
+        protocol.STOP_NODE: _list_outcomes(lambda c, n: None),
+        protocol.MARK_OUTDATED: _list_outcomes(_assign("member", "stopped")),
+        protocol.RESET_MACHINE: _list_outcomes(lambda c, n: None),  # a machine may lose its power anyway
+        protocol.FORCE_MEMBER: _list_outcomes(force, _assign("held", False)),
+        protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
+        protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
+        protocol.FORGET_CURRENT: _list_outcomes(_assign("noted", False)),
+        protocol.COPY_DATA: _list_outcomes(lambda c, n: None),
+        protocol.MOVE_LEADER: _list_outcomes(lambda c, n: None),
+        protocol.REMOVE_MEMBER: _list_outcomes(_remove_member, _request_removal),
+        protocol.END_CLAIM: _list_outcomes(lambda c, n: None),
+        protocol.RESTORE_COPY: _list_outcomes(_assign("entry", "absent")),
+        protocol.REJOIN_STORE: _list_outcomes(_assign("rejoin", "listing")),
+    }
     return TableSemantics(
         table="takeover",
         state_field="takeover",
@@ -191,25 +244,13 @@ def _build_semantics() -> TableSemantics:
             protocol.MEMBER_HELD: lambda c, n: c.held[n],
             protocol.MEMBER_CONFIRMS: lambda c, n: c.saw_confirmation[n],
             protocol.MEMBER_CURRENT: lambda c, n: unknown_if(c.noted[n]),  # the note may get lost
+            protocol.LEAVING: lambda c, n: UNKNOWN,
+            protocol.VOTE_SPARE: lambda c, n: unknown_if(~_has_left(c, n)),
             protocol.STEP_DONE: lambda c, n: c.step_done[n],
         },
-        effects={
-            protocol.NOTE_CURRENT: _list_outcomes(_assign("noted", True)),
-            protocol.HOLD_MEMBER: _list_outcomes(_hold, _assign("held", True)),
-            protocol.RELEASE_MEMBER: _list_outcomes(_assign("held", False)),
-            protocol.SWITCH_PEER_OFF: _list_outcomes(lambda c, n: _switch_off(c, peer_of(n))),
-            protocol.RECORD_DECISION: _list_outcomes(_assign("decided", True)),
-            protocol.RECORD_RECOVERY: _list_outcomes(_record_recovery),
-            protocol.STOP_NODE: _list_outcomes(lambda c, n: None),
-            protocol.MARK_OUTDATED: _list_outcomes(_assign("member", "stopped")),
-            protocol.RESET_MACHINE: _list_outcomes(lambda c, n: None),  # a machine may lose its power anyway
-            protocol.FORCE_MEMBER: _list_outcomes(force, _assign("held", False)),
-            protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
-            protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
-            protocol.REJOIN_STORE: _list_outcomes(_assign("rejoin", "listing")),
-        },
-        answer_resets={protocol.MEMBER_CONFIRMS: _forget_probe},
-        on_enter=enter,
+        effects=_note_success(table, effects),
+        on_enter=_enter_state,
+        answer_resets={protocol.MEMBER_CONFIRMS: _forget_probe, protocol.OTHERS_OFF: _assign("found_off", False)},
     )
 
 
@@ -242,10 +283,6 @@ def _add_machines(model: Model, initial_state: str) -> None:
 
 
 def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool) -> None:
-    def write_barrier(c: Context, n: Expr) -> None:
-        has_entry = (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer_of(n)] != "absent"))
-        c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), lift("marked", ENTRY), c.entry[m])
-
     def write_is_committed(c: Context, n: Expr) -> None:
         c.when(c.call == "unsent", _can_confirm(c, n), ~c.superseded[n])
         c.call = "committed"
@@ -255,7 +292,7 @@ def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool
         c.when(c.call == "committed", _can_confirm(c, n), ~c.superseded[n])
         c.call = "confirmed"
         if has_write_barrier:
-            write_barrier(c, n)
+            _write_barrier(c, n)
 
     def entry_is_marked(c: Context, n: Expr) -> None:
         c.when(c.member[n] == "serving", c.entry[n] == "unmarked")
@@ -264,14 +301,19 @@ def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool
     def member_confirms_probe(c: Context, n: Expr) -> None:
         c.when(c.takeover[n] == "watching", _can_confirm(c, n))
         c.saw_confirmation[n], c.saw_alone[n] = True, _is_alone(c, n)
+        c.removal[n] = False
         if has_probe_barrier:
-            write_barrier(c, n)
+            _write_barrier(c, n)
 
     def machine_reaches_store(c: Context, n: Expr) -> None:
         c.when(c.takeover[n] != "off", _can_confirm(c, peer_of(n)))
         c.used_store[n] = True
 
-    add_node_actions(model, write_is_committed, write_is_confirmed, entry_is_marked)
+    def removal_is_committed(c: Context, n: Expr) -> None:
+        c.when(c.removal[n])
+        _remove_member(c, n)
+
+    add_node_actions(model, write_is_committed, write_is_confirmed, entry_is_marked, removal_is_committed)
     add_node_actions(model, member_confirms_probe, machine_reaches_store)
 
 
@@ -317,22 +359,39 @@ def _is_current(c: Context, n: Expr) -> Expr:
     return c.noted[n] | is_trying | (c.saw_confirmation[n] & ~c.saw_alone[n])
 
 
+def _may_go_alone(c: Context, n: Expr) -> Expr:
+    may_go_alone: Expr = _has_left(c, n) | _is_current(c, n) | c.saw_confirmation[n] | (c.takeover[n] == "alone")
+    return may_go_alone
+
+
+def _has_done(c: Context, n: Expr, *states: str) -> Expr:
+    is_done: Expr = c.takeover[n].isin(*states) & c.step_done[n]
+    return is_done
+
+
+def _list_departure_implications(c: Context) -> dict[str, Callable[[Expr, Expr], Expr]]:
+    return {
+        "LeaverHasForgotten": lambda n, _: implies(
+            _has_done(c, n, "forgotten") | c.takeover[n].isin("copied", "following", "removed", "departed"), ~c.noted[n]
+        ),
+        "RemovedIsNotCurrent": lambda n, _: implies(c.removal[n], ~_may_go_alone(c, n)),
+        "CopyIsOutside": lambda n, peer: implies(
+            _has_done(c, n, "removed") | (c.takeover[n] == "departed"),
+            (c.lists_peer[peer] == "removed") & ~_has_left(c, n),
+        ),
+    }
+
+
 def auxiliary_invariants(c: Context) -> dict[str, Expr]:
     """Return what makes the properties inductive."""
     has_left, is_current = partial(_has_left, c), partial(_is_current, c)
-
-    def has_done(n: Expr, *states: str) -> Expr:
-        is_done: Expr = c.takeover[n].isin(*states) & c.step_done[n]
-        return is_done
+    has_done, may_go_alone = partial(_has_done, c), partial(_may_go_alone, c)
 
     def has_won(n: Expr) -> Expr:
         return has_done(n, "switched") | c.decided[n] | (has_done(n, "recovering") & c.found_off[n])
 
     def may_serve(n: Expr) -> Expr:
-        return is_current(n) | c.found_off[n]
-
-    def may_go_alone(n: Expr) -> Expr:
-        return has_left(n) | is_current(n) | c.saw_confirmation[n] | (c.takeover[n] == "alone")
+        return is_current(n) | (c.found_off[n] & ((c.takeover[n] == "alone") | c.step_done[n]))
 
     def is_forcing(n: Expr) -> Expr:
         is_in_rows: Expr = c.takeover[n].isin("forced", "confirmed", "closing")
@@ -367,6 +426,11 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
             c.rejoin[n].isin("emptying", "adding"), (c.lists_peer[peer] == "removed") & ~c.superseded[peer]
         ),
         "AddedIsEmpty": lambda n, _: implies(c.rejoin[n] == "adding", ~has_left(n) & ~c.superseded[n]),
+        "AnswersAreFresh": lambda n, _: (
+            implies(c.saw_confirmation[n], c.takeover[n] == "watching")
+            & implies(c.found_off[n], c.takeover[n].isin("alone", "recovering"))
+        ),
+        **_list_departure_implications(c),
         "CurrentHasMarked": lambda n, _: implies(
             (c.call == "confirmed") & may_go_alone(n) & ~c.superseded[n], c.entry[n] == "marked"
         ),

@@ -7,7 +7,14 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.table import ALWAYS, Table
-from hacore.core.protocol.tables.takeover_table import HOLD_MEMBER, OTHERS_OFF, STEP_DONE, SWITCH_PEER_OFF, TAKEOVER
+from hacore.core.protocol.tables.takeover_table import (
+    COPY_DATA,
+    HOLD_MEMBER,
+    OTHERS_OFF,
+    STEP_DONE,
+    SWITCH_PEER_OFF,
+    TAKEOVER,
+)
 from model_check.checks.safety import find_violation
 from model_check.checks.table_models import TAKEOVER_MODEL
 from model_check.language.ground import GroundModel
@@ -23,6 +30,8 @@ FORCE = "watching.force forced.continue confirmed.continue closing.continue watc
 RECOVER = "watching.recover_old stopped.continue peer_is_found_off recovering.decide"
 CONFIRM = "watching.recover peer_is_found_off recovering.decide"
 RESUME = "member_confirms_probe watching.alone peer_is_found_off alone.resume"
+PREPARE = "watching.leave leaving.forget forgotten.continue copied.continue"
+DEPART = f"{PREPARE} following.continue removed.continue departed.restore"
 LEARN = "watching.rejoin member_is_found_unlisted data_is_put_aside learner_is_added member_starts"
 
 
@@ -45,6 +54,9 @@ RUNS = {
         on(0, HOLD, DECIDE, "watching.force machine_loses_power") + on(1, BOOT) + on(0, BOOT, FORCE)
     ),
     "loser has not been promoted": TAKEN_OVER + on(1, BOOT, LEARN, "member_catches_up"),
+    "departs, and stays on": on(1, DEPART),
+    "both depart at once": on(1, PREPARE) + on(0, PREPARE) + on(1, "following.continue daemon_restarts"),
+    "stayer reboots": on(1, DEPART, "machine_loses_power") + on(0, "machine_loses_power", BOOT, RESUME) + on(1, BOOT),
     "operator confirms": on(1, "machine_loses_power") + on(0, CONFIRM, FORCE),
     "former survivor boots after a recovery": TWO_STORES + on(1, BOOT),
 }
@@ -66,6 +78,12 @@ def test_run_is_possible_and_the_loser_cannot_continue(ground: GroundModel, name
 
 def test_loser_rejoins_and_takes_over_later(ground: GroundModel) -> None:
     run_script(ground, HEALTHY + TAKEN_OVER + on(1, BOOT, LEARN, "learner_is_promoted", NOTE, HOLD, DECIDE, FORCE))
+
+
+def test_machine_that_has_departed_rejoins_or_is_recovered(ground: GroundModel) -> None:
+    rebooted = HEALTHY + on(1, DEPART, "machine_loses_power", BOOT)
+    run_script(ground, rebooted + on(1, LEARN, "learner_is_promoted", NOTE) + on(0, DEPART))
+    run_script(ground, rebooted + on(0, "machine_loses_power") + on(1, RECOVER, FORCE, RESUME))
 
 
 def test_only_the_older_of_two_stores_is_given_up(ground: GroundModel) -> None:
@@ -96,6 +114,8 @@ WEAKENED = {
     "only voter needs no evidence": (weaken("alone.resume", guard=ALWAYS), ONE_STORE),
     "recovery needs no confirmation": (weaken("recovering.decide", guard=STEP_DONE), ONE_STORE),
     "recovery ignores a failed hold": (weaken("recovering.decide", guard=OTHERS_OFF), TRUE_CONFIRMATION),
+    "machine departs as current": (weaken("leaving.forget", do=(COPY_DATA,)), ONE_STORE),
+    "departure ignores that the note stays": (weaken("forgotten.continue", guard=ALWAYS), ONE_STORE),
     "power-off before the hold": (
         weaken("held.continue", weaken("suspecting.hold", do=(SWITCH_PEER_OFF,)), do=(HOLD_MEMBER,)),
         ONE_STORE,

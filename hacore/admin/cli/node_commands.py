@@ -63,15 +63,19 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
 
 
 @click.command(short_help="Watch the other machine of a pair (a systemd unit does this).")
+@click.option("--leave", is_flag=True, help="Give up this machine's vote for its shutdown, and exit.")
 @click.pass_obj
-def takeover(directory: Path) -> None:
+def takeover(directory: Path, leave: bool) -> None:
     """Continue the store alone when the other machine of a pair is verified to be off, and rejoin after its takeover.
 
-    hacore-takeover.service runs this command. To take over by hand, run `hacore recover`.
+    hacore-takeover.service and hacore-departure.service run this command. To take over by hand, run `hacore recover`.
     """
-    from hacore.node.runtime.takeover_host import run_takeover
+    from hacore.node.runtime.takeover_host import run_departure, run_takeover
 
-    run_takeover(directory)
+    if leave:
+        run_departure(directory)
+    else:
+        run_takeover(directory)
 
 
 NOTIFY_HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:

@@ -22,6 +22,7 @@ from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
+from hacore.core.protocol.locks import has_departed, is_switched_off
 from hacore.core.protocol.requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE
 
@@ -37,8 +38,11 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
     if node.state == "fence":
         yield _describe_fencing(view, name, node)
     elif node.state in OFFLINE_STATES and node.member:
-        remedy = "if it is powered on, run `hacore doctor` there"
-        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is not online", remedy)
+        problem, remedy = f"{name} is not online", "if it is powered on, run `hacore doctor` there"
+        if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
+            problem += ", because it has shut down in order"
+            remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
+        yield Condition(WarningCode.NODE_OFFLINE, name, problem, remedy)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         problem = f"{name} is stopping its services for a shutdown, so they may be down"
         remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")

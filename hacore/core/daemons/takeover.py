@@ -109,6 +109,11 @@ class AskPeerAgain(Request[float | None]):
 
 
 @dataclass(frozen=True, slots=True)
+class CheckVote(Request[bool]):
+    """Return the fact VOTE_SPARE."""
+
+
+@dataclass(frozen=True, slots=True)
 class QueryPeerPower(Request[frozenset[str]]):
     """Return what the peer's devices report, ``on`` or ``off``, as far as they answer."""
 
@@ -205,6 +210,7 @@ class Takeover(StateMachine):
         self.is_step_done = self.are_others_off = False
         self.is_recovery_requested = False
         """Set by `hacore recover`, until its decision is recorded."""
+        self.is_leaving = self.is_vote_spare = False
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.OTHERS_OFF in facts:
@@ -213,6 +219,8 @@ class Takeover(StateMachine):
         if protocol.PEER_OVERDUE in facts:
             self.power = yield from ask(QueryPeerPower())
             self.watch.observe_devices((yield from ask(Clock())), has_answer=bool(self.power))
+        elif self.state == "leaving":
+            self.is_vote_spare = yield from ask(CheckVote())
         elif self.state == "held":
             yield from self.watch.ask_again()
         else:
@@ -238,6 +246,8 @@ class Takeover(StateMachine):
         protocol.NEWER_STORE: lambda run: run.seen.newer_generation,
         protocol.RECOVERY_REQUESTED: lambda run: run.is_recovery_requested,
         protocol.OTHERS_OFF: lambda run: run.are_others_off,
+        protocol.LEAVING: lambda run: run.is_leaving,
+        protocol.VOTE_SPARE: lambda run: run.is_vote_spare,
         protocol.STEP_DONE: lambda run: run.is_step_done,
     }
 
@@ -254,6 +264,12 @@ class Takeover(StateMachine):
         protocol.RECORD_RECOVERY,
         protocol.MARK_OUTDATED,
         protocol.RESET_MACHINE,
+        protocol.FORGET_CURRENT,
+        protocol.COPY_DATA,
+        protocol.MOVE_LEADER,
+        protocol.REMOVE_MEMBER,
+        protocol.END_CLAIM,
+        protocol.RESTORE_COPY,
         protocol.REJOIN_STORE,
     )
     def _take_step(self, action: Action) -> RequestGenerator[None]:

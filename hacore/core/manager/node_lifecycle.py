@@ -80,6 +80,15 @@ def has_released_lock(snapshot: Snapshot, node: str) -> bool:
     return Lock.from_document(snapshot[agent_lock_key(node)]).owner != node
 
 
+def may_run_services(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node holds its lock, or has a frozen service whose stop it has not reported."""
+    results = lrm_of(snapshot, node).results
+    return not has_released_lock(snapshot, node) or any(
+        (record.node, record.state) == (node, "freeze") and results.get(record.request_id) != "success"
+        for record in status_of(snapshot).services.values()
+    )
+
+
 def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
     """The first difference from the state before the update; "" if there is none."""
     return next(_differences(before, snapshot, node), "")
@@ -395,10 +404,6 @@ class Registration:
     def _is_silent(self, snapshot: Snapshot, now_s: float) -> bool:
         """Whether the node counts as offline. If services may run there, that takes the lifetime of its lock."""
         change, lock = TimingChange(snapshot), Lock.from_document(snapshot[agent_lock_key(self.node)])
-        timing, results = change.in_use.get(self.node, change.target), lrm_of(snapshot, self.node).results
-        may_run = lock.owner == self.node or any(
-            (record.node, record.state) == (self.node, "freeze") and results.get(record.request_id) != "success"
-            for record in status_of(snapshot).services.values()
-        )
+        timing, may_run = change.in_use.get(self.node, change.target), may_run_services(snapshot, self.node)
         silent_s = min(self._tracker.unchanged_s(key(self.node), now_s) for key in (machine_key, heartbeat_key))
         return silent_s >= (max(lock.lifetime_s, timing.lock_ttl_s) if may_run else timing.offline_s)

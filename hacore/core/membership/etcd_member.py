@@ -42,6 +42,7 @@ SETTINGS_DIRECTORY = "/etc/default"
 SETTINGS_FILE = f"{SETTINGS_DIRECTORY}/etcd"
 DATA_PARENT = "/var/lib/etcd"
 DATA_DIRECTORY = f"{DATA_PARENT}/hacore"
+OUTDATED_DIRECTORY = f"{DATA_DIRECTORY}.outdated"
 
 HEADING = "# The etcd member of a hacore cluster. hacore does not change this file once the member has started.\n"
 SETTINGS = """\
@@ -291,7 +292,7 @@ def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
     yield from clear_decision()  # first, because a forced start without data could create an empty cluster
     yield from RemovePath(HOLD_FILE)
     if is_outdated:
-        aside = f"{DATA_DIRECTORY}.outdated"
+        aside = OUTDATED_DIRECTORY
         yield from RemovePath(aside)
     else:
         for number in count(1):

@@ -70,6 +70,15 @@ class RenamePath(MachineRequest[None]):
 
 
 @dataclass
+class CopyPath(MachineRequest[bool]):
+    """Copy a directory with its owners, and return whether that has succeeded in time. Nothing is synced."""
+
+    path: str
+    new_path: str
+    timeout_s: float
+
+
+@dataclass
 class MakeDirectory(MachineRequest[None]):
     """Create a directory, unless it exists."""
 
@@ -163,7 +172,7 @@ class AskMembers(MachineRequest[list[EtcdMember]]):
 
 @dataclass
 class ListMembers(MachineRequest[list[EtcdMember]]):
-    """The members of the cluster. This and the next three requests retry for a minute, and then raise StoreError."""
+    """The members of the cluster. This and the next four requests retry for a minute, and then raise StoreError."""
 
     endpoints: Sequence[str]
 
@@ -182,6 +191,14 @@ class PromoteLearner(MachineRequest[None]):
 
     endpoints: Sequence[str]
     peer_url: str
+
+
+@dataclass
+class MoveLeader(MachineRequest[None]):
+    """If the member at the endpoint is the leader, have it hand that role to the one with this id."""
+
+    endpoints: Sequence[str]
+    member_id: str
 
 
 @dataclass

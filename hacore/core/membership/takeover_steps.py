@@ -82,6 +82,8 @@ MESSAGES = {
     "takeover.held.continue": "switching the other machine off",
     "takeover.watching.force": "making this machine's etcd member the only one",
     "takeover.watching.release": "starting etcd",
+    "takeover.leaving.stay": "keeping the vote; a departure needs stopped services, a quorum, and a second voter",
+    "takeover.departed.restore": "this machine has given up its vote, and rejoins after its boot",
 }
 """What operators see, by row."""
 
@@ -164,7 +166,7 @@ class TakeoverSteps:
         has_decision = yield from HasPath(etcd_member.DECISION_FILE)
         is_held = yield from HasPath(etcd_member.HOLD_FILE)
         noted = yield from read_note()
-        if has_decision or is_held or self._takeover.is_recovery_requested:
+        if has_decision or is_held or self._takeover.is_recovery_requested or self._takeover.is_leaving:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
         if (yield from HasPath(etcd_member.OUTDATED_FILE)):
             return (yield from _compare_with_peer(PairObservation(is_outdated=True, noted=noted)))

@@ -75,6 +75,7 @@ class MemberHost:
             requests.WriteFile: lambda it: replace_file(Path(it.path), it.text.encode(), it.mode),
             requests.RemovePath: lambda it: _remove_path(Path(it.path)),
             requests.RenamePath: lambda it: Path(it.path).rename(it.new_path),
+            requests.CopyPath: lambda it: run_program("cp", "-aT", it.path, it.new_path, timeout_s=it.timeout_s),
             requests.MakeDirectory: lambda it: Path(it.path).mkdir(parents=True, exist_ok=True),
             requests.SyncDirectory: lambda it: sync_directory(Path(it.path)),
             requests.LoadConfig: lambda _: requests.MachineConfig(
@@ -89,6 +90,7 @@ class MemberHost:
             requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
             requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
+            requests.MoveLeader: lambda it: open_admin(directory, it.endpoints).move_leader(it.member_id),
             requests.RemoveMember: lambda it: open_admin(directory, it.endpoints).remove(it.member_id),
             requests.FindListening: lambda it: _find_listening(it.addresses),
             requests.PingNodes: self._ping_nodes,

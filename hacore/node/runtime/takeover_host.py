@@ -16,6 +16,7 @@ from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.schema import dump
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.reset import PowerHistory, is_explicit
+from hacore.core.membership.departure import leave_pair
 from hacore.core.membership.etcd_member import CURRENT_FILE, read_own_address
 from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
@@ -26,7 +27,7 @@ from hacore.linux.systemd_status import SystemdNotifier
 from hacore.node.config.machine import load_config
 from hacore.node.fence_agents import power_off
 from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, DeviceMonitor
-from hacore.node.runtime.member_host import MemberHost, lock_member
+from hacore.node.runtime.member_host import MemberHost, lock_member, run_steps
 
 RETRY_INTERVAL_S = 10.0
 """How often a device is queried until it reports on. Only then does a later "off" count."""
@@ -56,6 +57,13 @@ def run_takeover(directory: Path) -> NoReturn:
 def _query_devices(request: QueryDevices) -> list[str]:
     with ThreadPoolExecutor() as pool:
         return list(pool.map(lambda device: DeviceMonitor("", dump(device)).query(), request.devices))
+
+
+def run_departure(directory: Path) -> None:
+    """Give up this machine's vote for its shutdown, if it belongs to a pair that can spare it."""
+    if load_config(directory).is_pair:
+        with lock_member():
+            run_steps(directory, leave_pair(Takeover()))
 
 
 class PeerDevices:

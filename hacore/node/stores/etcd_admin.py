@@ -84,6 +84,16 @@ class EtcdAdmin:
         ]
         self.retry("promote the etcd member", promote, voters)
 
+    def move_leader(self, etcd_member_id: str) -> None:
+        """If the etcd member that is called is the leader, make another one the leader."""
+
+        def move(call: Call) -> None:
+            status = call("maintenance/status", {})
+            if status.get("leader") == status["header"]["member_id"]:
+                call("maintenance/transfer-leadership", {"targetID": etcd_member_id})
+
+        self.retry("move etcd's leader", move)
+
     def remove(self, etcd_member_id: str) -> None:
         def remove(call: Call) -> None:
             if etcd_member_id in {etcd_member.id for etcd_member in _list_etcd_members(call)}:

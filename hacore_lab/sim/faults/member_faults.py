@@ -37,6 +37,8 @@ PAIR_FAULTS = (
     "stalled_disk",
     "full_disk",
     "slow_reboot",
+    "both_reboot",
+    "lost_during_reboot",
     "lost_with_device",
     "lone_boot",
     "lost_data",
@@ -46,6 +48,8 @@ CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data")
 POWER_LAGS_S = ((0.0, 1.5), (5.0, 5.0), (9.0, 15.0))
 """Each run draws one. A Redfish device has needed 11 s, and the agents allow 20 s."""
 OUTAGE_S, FIRMWARE_S = (10.0, 90.0), (60.0, 300.0)
+SECOND_REBOOT_S = (0.1, 10.0, 300.0)
+"""Each run draws the limit for how much later the second machine reboots."""
 PATIENCE_S = 400.0
 """How long anything may take, a failover after a hang included."""
 RETURN_S = 30.0
@@ -57,7 +61,7 @@ CRASH_EFFECTS = ("kill", "power", "pause")
 PAUSE_S = 12.0
 CHANGING_REQUESTS = (
     *(requests.WriteFile, requests.RemovePath, requests.RenamePath, requests.SyncDirectory, requests.Systemctl),
-    *(requests.AddLearner, requests.PromoteLearner, requests.RemoveMember, requests.SwitchOff),
+    *(requests.AddLearner, requests.PromoteLearner, requests.RemoveMember, requests.SwitchOff, requests.CopyPath),
     *(requests.FindListening, QueryPeerPower),  # these change only what the process believes
 )
 REPLICA_KEY = record_key("mirror:unused")
@@ -122,7 +126,7 @@ class MemberFaultRun(FaultRun):
         action()
 
     def _count_call(self, process: SimProcess, request: Request[Any]) -> None:
-        if process.kind not in {"takeover", "command"} or isinstance(request, Wait):
+        if process.kind not in {"takeover", "departure", "command"} or isinstance(request, Wait):
             return
         last, self._last_requests[process.number] = self._last_requests.get(process.number), request
         if last and _is_changing(last) and last != self._last_call:  # a wait repeats its query
@@ -191,18 +195,43 @@ class MemberFaultRun(FaultRun):
         self.sim.start_unit(machine, "etcd")
         self._expect_service()
 
-    def _strike_slow_reboot(self) -> None:
-        sim, [name] = self.sim, self._others
+    def _reboot_slowly(self, *delays_s: float) -> float:
+        """Reboot the other machine, and the survivor if there is a second delay. Returns their time in the firmware."""
+        sim = self.sim
         usual_s, sim.boot_s = sim.boot_s, self._rng.uniform(*FIRMWARE_S)
-        self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", partial(sim.shut_down, name, "reboot"))
-        self._wait_for(lambda: not sim.nodes[name].powered)
+        for name, delay_s in zip((*self._others, self._survivor), delays_s, strict=False):
+            sim.run(delay_s)
+            self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", partial(sim.shut_down, name, "reboot"))
+        self._wait_for(lambda: not any(node.powered and node.shutdown_kind for node in sim.nodes.values()))
         firmware_s, sim.boot_s = sim.boot_s, usual_s
+        return firmware_s
+
+    def _expect_no_power_off(self, duration_s: float) -> None:
+        self.sim.run(duration_s)
+        if not self.crash and (off := [name for name, machine in self.sim.machines.items() if not machine.is_on]):
+            self.sim.checker.fail(properties.CALM, f"{off} switched off in the firmware")
+
+    def _strike_slow_reboot(self) -> None:
+        sim, firmware_s = self.sim, self._reboot_slowly(0.0)
         sim.run(RETURN_S)
         if not (self.crash or sim.can_reach_store(sim.nodes[self._survivor])):
-            sim.checker.fail(properties.AVAILABILITY, f"the store is down during the planned reboot of {name}")
-        sim.run(firmware_s - RETURN_S)
-        if not (self.crash or sim.machines[name].is_on):
-            sim.checker.fail(properties.CALM, f"{name} was switched off in its firmware")
+            sim.checker.fail(properties.AVAILABILITY, "the store is down during a planned reboot")
+        self._expect_no_power_off(firmware_s - RETURN_S)
+
+    def _strike_both_reboot(self) -> None:
+        delay_s = self._rng.uniform(0, self._rng.choice(SECOND_REBOOT_S))
+        self._expect_no_power_off(self._reboot_slowly(0.0, delay_s))
+
+    def _strike_lost_during_reboot(self) -> None:
+        """Let the machine that stays lose its power, for a moment or for good."""
+        self._reboot_slowly(0.0)
+        self._survivor, self._others = self._others[0], [self._survivor]
+        self._lose_others()
+        if self.crash or self._rng.random() < 1 / 2:  # an interrupted departure may leave data that cannot be forced
+            self._inject(f"{self._others[0]} boots", partial(self.sim.boot, self._others[0]))
+            self._expect(self._is_serving, "no machine serves, although both have returned")
+        else:
+            self._recover(self._survivor)
 
     def _strike_lost_with_device(self) -> None:
         self.sim.machines[self._others[0]].has_device = False

@@ -3,7 +3,7 @@
 Elections and replication take no time. These quirks of the real etcd are simulated:
 
 - A forced member removes all others, and drops its last write. In a pair, the driver's barrier is that write.
-- A member exits when it meets one that has removed it.
+- A member exits when it meets one that has removed it. One whose own log has that removal cannot be forced.
 - In 3.4 and 3.5, a removal reaches the disk only with the next write. A lone member that restarts before has no quorum.
 """
 
@@ -90,6 +90,10 @@ class MemberData:
         member = self.state.members.get(self.id)
         return member is not None and not member.is_learner
 
+    def clone(self) -> MemberData:
+        """Return a copy of the directory, which gets no later changes."""
+        return replace(self, old_state=self.state.clone())
+
     def force(self, *, has_barriers: bool, is_confirmed: bool) -> None:
         """Begin a new log in which this member is the only one."""
         old, state = self.log, self.state.clone()
@@ -120,6 +124,7 @@ class EtcdServer:
     """None while the process does not run."""
     port: int = CLIENT_PORT
     accepts_peers: bool = True
+    is_paused: bool = False
 
     def is_linked(self, other: EtcdServer) -> bool:
         return self.node.can_reach(other.node) and other.node.can_reach(self.node)
@@ -131,8 +136,8 @@ class EtcdServer:
         return other is self or (self.accepts_peers and other.accepts_peers and self.can_call(other))
 
     def stop(self) -> None:
-        data, self.data = self.data, None
-        if data and (removed := data.state.unsynced_removal) and len(data.state.list_voters()) == 1:
+        data, self.data, self.is_paused = self.data, None, False
+        if data and data.is_voter and (removed := data.state.unsynced_removal) and len(data.state.list_voters()) == 1:
             data.log.leave_behind([data])
             state = data.state
             state.members, state.removed = {**state.members, removed.id: removed}, state.removed - {removed.id}
@@ -164,7 +169,7 @@ class FakeEtcd:
         working = {
             it: data
             for it in self.servers
-            if (data := self.find_data(it)) and data.log is log and STATE_DISK not in it.node.hanging
+            if (data := self.find_data(it)) and data.log is log and not (it.is_paused or STATE_DISK in it.node.hanging)
         }
         voters = {member.id for member in log.state.list_voters()}
         for leader, leading in working.items():

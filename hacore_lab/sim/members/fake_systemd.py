@@ -39,7 +39,7 @@ class SimMachine:
     etcd_job: int = 0
     """The number of the start of etcd that is in progress, or has succeeded; 0 while the unit is stopped."""
     processes: dict[str, SimProcess] = field(default_factory=dict)
-    """By kind: ``takeover``, ``node`` until the daemons start, then ``notices``, and an operator's ``command``."""
+    """By kind: ``takeover``, ``node`` until the daemons start, then ``notices``, ``departure``, and ``command``."""
     lock_owner: SimProcess | None = None
     log: RaftLog | None = None
     """The store that the daemons of this boot use, unless hacore was stopped since."""
@@ -133,7 +133,7 @@ class EtcdUnits:
         server.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT
         server.accepts_peers = bool(settings["ETCD_PEER_TRUSTED_CA_FILE"])
         data = machine.disk.files.get(DATA_DIRECTORY) or self._create_data(machine, settings, is_forced=is_forced)
-        if not isinstance(data, MemberData):
+        if not isinstance(data, MemberData) or data.id in data.state.removed:
             return False
         if is_forced:
             self._sim.log(machine.node.name, "etcd is FORCED to continue alone")

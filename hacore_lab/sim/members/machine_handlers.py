@@ -42,6 +42,7 @@ A = TypeVar("A")
 
 POLL_INTERVAL_S = 0.25
 SYNC_S, STOP_S = 0.01, 0.1
+COPY_S = (0.1, 6.0)
 PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
 
 
@@ -98,6 +99,7 @@ class MachineHandlers:
             requests.WriteFile: lambda it: self._change_files({it.path: it.text}),
             requests.RemovePath: lambda it: self._change_files({it.path: None}),
             requests.RenamePath: self._rename,
+            requests.CopyPath: self._copy_data,
             requests.MakeDirectory: lambda _: None,
             requests.SyncDirectory: self._sync,
             requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints, sim.is_pair),
@@ -110,6 +112,7 @@ class MachineHandlers:
             requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
             requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
             requests.PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
+            requests.MoveLeader: lambda it: self._administer(it.endpoints, bool),  # any current member leads here
             requests.RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
             requests.FindListening: self._find_listening,
             requests.PingNodes: self._ping_nodes,
@@ -174,6 +177,16 @@ class MachineHandlers:
             raise OSError(f"cannot rename {request.path}")
         yield from self._change_files({request.path: None, request.new_path: files[request.path]})
 
+    def _copy_data(self, request: requests.CopyPath) -> RequestGenerator[bool]:
+        machine = self._machine
+        data = machine.disk.files[request.path]
+        assert isinstance(data, MemberData)
+        assert self._server.is_paused or not self._server.data, "the copy of a running member may be inconsistent"
+        yield Wait(request.timeout_s if machine.is_stalled else self._sim.rng.uniform(*COPY_S))
+        if machine.has_working_disk:
+            machine.disk.change({request.new_path: data.clone()})
+        return machine.has_working_disk
+
     def _sync(self, request: requests.SyncDirectory) -> RequestGenerator[None]:
         yield from self._wait_for_disk()
         self._machine.disk.sync(request.path)
@@ -195,6 +208,8 @@ class MachineHandlers:
                 return (yield from self._stop_etcd(request.timeout_s or inf))
             case ["kill", "--signal=KILL", "etcd"]:
                 machine.kill_etcd(sim.now)
+            case ["kill", "--signal=STOP" | "--signal=CONT" as option, "etcd"]:
+                machine.server.is_paused = option.endswith("STOP") and bool(machine.server.data)
             case ["start" | "restart" as verb, "etcd"]:
                 if verb == "restart":
                     yield from self._stop_etcd(inf)

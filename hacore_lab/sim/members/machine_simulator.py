@@ -1,6 +1,6 @@
 """Simulate machines that each have a member of the store: a pair, or more machines after a disaster.
 
-The takeover daemon, `hacore recover`, `hacore restore` and `hacore join` run their real steps, over a fake systemd,
+Takeover, departure, `hacore recover`, `hacore restore` and `hacore join` run their real steps, over a fake systemd,
 disk and etcd. The daemons use whichever store their machine reaches. The run fails if
 
 - they use a store that another one has superseded (OneStore);
@@ -26,14 +26,23 @@ from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS,
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership import etcd_member, generations, recovery
+from hacore.core.membership import departure, etcd_member, generations, recovery
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Committed, Conflict, RequestGenerator, Snapshot, Transact, Votes
+from hacore.core.protocol.requests import (
+    JSON,
+    WORKED_FILE,
+    Committed,
+    Conflict,
+    RequestGenerator,
+    Snapshot,
+    Transact,
+    Votes,
+)
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState
@@ -238,6 +247,22 @@ class MachineSimulator(MachineControl):
         is_orderly = reason in {"reboot", "shutdown"}
         machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
 
+    def shut_down(self, name: str, how: str) -> None:
+        """Stop the units. That of the takeover daemon waits for no other, and its directory ends with it."""
+        machine = self.machines[name]
+        for kind in machine.processes.keys() & {"takeover", "node"}:
+            machine.processes.pop(kind).alive = False
+        machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
+        super().shut_down(name, how)
+
+    def _end_shutdown(self, node: Node) -> None:
+        """Run `hacore takeover --leave`, whose end continues the shutdown."""
+        machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
+        if "hacore-takeover" in machine.enabled_units:
+            self._spawn(machine, "departure", lambda host: self._lock_member(machine, "departure", host, steps))
+        else:
+            super()._end_shutdown(node)
+
     def switch_off(self, machine: SimMachine) -> None:
         if machine.is_on:
             self.log(machine.node.name, "is switched off by its device")
@@ -263,6 +288,8 @@ class MachineSimulator(MachineControl):
         self.boot(name)
 
     def start_unit(self, machine: SimMachine, unit: str) -> None:
+        if machine.node.shutdown_kind:
+            return
         if unit == "etcd":
             self.etcd_units.start(machine)
         elif unit == "hacore-takeover":
@@ -320,8 +347,14 @@ class MachineSimulator(MachineControl):
     def finish(self, process: SimProcess, result: Any) -> None:
         if process in (processes := self.machines[process.node.name].processes).values():
             processes.pop(process.kind).alive = False
+            if process.kind == "departure":
+                self.schedule(0.0, partial(self._power_down, process.node, process.node.boot_number))
         else:
             super().finish(process, result)
+
+    def _power_down(self, node: Node, boot_number: int) -> None:
+        if node.powered and node.boot_number == boot_number:
+            super()._end_shutdown(node)
 
     def _lock_member(
         self, machine: SimMachine, kind: str, host: MachineHandlers, steps: RequestGenerator[None]

@@ -1,7 +1,6 @@
 """The real takeover, `hacore recover`, `restore` and `join`, after each fault, and with a crash after each call."""
 
 from itertools import product
-from typing import Any
 
 import pytest
 
@@ -11,16 +10,8 @@ from tests.simulation.tracing import untraced
 pytestmark = [untraced, pytest.mark.thorough]
 SERVICES = {"ct:1": "n1", "ct:2": "n2"}
 SEEDS = range(4)
-KNOWN_FAILURES = {
-    "slow_reboot": "the departing machine keeps its vote",
-}
-
-
-def list_cases() -> list[Any]:
-    """Return the kinds of faults, each with a number of machines."""
-    cases = [*product(PAIR_FAULTS, [2]), *product(dict.fromkeys(CLUSTER_FAULTS), [3, 5])]
-    marks = {kind: pytest.mark.xfail(reason=reason) for kind, reason in KNOWN_FAILURES.items()}
-    return [pytest.param(kind, nodes, marks=marks.get(kind, ())) for kind, nodes in cases]
+CASES = [*product(PAIR_FAULTS, [2]), *product(dict.fromkeys(CLUSTER_FAULTS), [3, 5])]
+"""The kinds of faults, each with a number of machines."""
 
 
 def run(seed: int, kind: str, nodes: int, crash: Crash | None) -> int:
@@ -31,7 +22,7 @@ def run(seed: int, kind: str, nodes: int, crash: Crash | None) -> int:
     return simulation.calls
 
 
-@pytest.mark.parametrize(("kind", "nodes"), list_cases())
+@pytest.mark.parametrize(("kind", "nodes"), CASES)
 def test_one_store_serves_after_the_fault(kind: str, nodes: int) -> None:
     for seed in SEEDS:
         run(seed, kind, nodes, None)
@@ -39,7 +30,7 @@ def test_one_store_serves_after_the_fault(kind: str, nodes: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("effect", CRASH_EFFECTS)
-@pytest.mark.parametrize(("kind", "nodes"), list_cases())
+@pytest.mark.parametrize(("kind", "nodes"), CASES)
 def test_one_store_serves_after_a_crash_at_each_call(kind: str, nodes: int, effect: str) -> None:
     for calls in range(1, run(0, kind, nodes, None) + 1):
         run(calls % len(SEEDS), kind, nodes, Crash(calls, effect))

@@ -146,24 +146,6 @@ def test_loser_returns_and_takes_over_later() -> None:
         pair.bring_back(lost)
 
 
-@pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("services", [SERVICES, {"ct:2": "n2"}])
-def test_orderly_reboot_is_not_interrupted(services: dict[str, str], seed: int) -> None:
-    pair = Pair(services, seed)
-    pair.sim.boot_s = 60
-    pair.sim.shut_down("n2", "reboot")
-    pair.wait_undisturbed("n1", lambda: pair.boot_numbers() == [1, 2], 100)
-    assert not pair.sim.machines["n1"].is_alone
-    pair.wait_undisturbed("n1", lambda: pair.operator.is_running(*services))
-
-
-def test_orderly_shutdown_leads_to_a_takeover() -> None:
-    pair = Pair()
-    pair.sim.shut_down("n2", "shutdown")
-    pair.wait_undisturbed("n1", lambda: pair.sim.machines["n1"].is_alone)
-    pair.wait_for_failover("n1")
-
-
 @pytest.mark.parametrize("row", TAKEOVER_ROWS)
 def test_takeover_continues_after_a_crash_of_the_daemon(row: str) -> None:
     pair = Pair()

@@ -4,7 +4,6 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
@@ -98,15 +97,21 @@ def test_survivor_fails_in_the_middle_and_the_loser_boots_alone(pair: Site) -> N
         cluster.machines["beta"].boot("basic.target")
 
 
-def test_orderly_reboot_is_not_cut_short(pair: Site) -> None:
-    """The emulated machine is down during its reboot, but its BMC must report on."""
-    switch, starts = pair.switches["beta"], pair.list_starts("alpha")
-    switch.commands.clear()
-    with patch.object(switch, "is_on", lambda: True):
-        pair.cluster.take_down("beta", "systemctl reboot")
-        time.sleep(20)  # longer than the wait for a machine that has failed
+def test_machines_reboot_one_after_the_other_and_then_at_once(pair: Site) -> None:
+    cluster = pair.cluster
+    for name, other in PEERS.items():
+        starts = pair.list_starts(other)
+        pair.in_firmware.add(name)
+        cluster.take_down(name, "systemctl reboot")
+        cluster.run_ok(other, f"hacore set proc:{other} --comment 'during the reboot of {name}'")
+        assert pair.is_on(name)
         pair.repair()
-    assert (switch.commands, pair.list_starts("alpha")) == ([], starts)
+        assert pair.list_starts(other) == starts
+    with pair.expect_restarts():
+        cluster.machines["alpha"].run("systemctl reboot")
+        cluster.take_down("beta", "systemctl reboot")
+        cluster.wait_for("alpha to go down", lambda: not pair.is_on("alpha"))
+        pair.switch_on()
 
 
 def test_orderly_poweroff(pair: Site) -> None:

@@ -19,7 +19,7 @@ def verify_unit(path: Path, name: str, text: str) -> str:
     """Return the output of systemd-analyze for a unit file, with an existing program."""
     unit = path / name
     shutil.copy(UNITS / "hacore-relay.socket", path)
-    unit.write_text(text.replace("=hacore -C", f"={Path(sys.executable).parent}/hacore -C"))
+    unit.write_text(text.replace("hacore -C", f"{Path(sys.executable).parent}/hacore -C"))
     result = subprocess.run(
         ["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False, timeout=60
     )
@@ -31,7 +31,7 @@ def verify_unit(path: Path, name: str, text: str) -> str:
 def test_unit_files_are_valid(tmp_path: Path, name: str) -> None:
     text = (UNITS / name).read_text()
     assert verify_unit(tmp_path, name, text) == ""
-    assert "Restrat" in verify_unit(tmp_path, name, text.replace("Restart=", "Restrat="))
+    assert "Restrat" in verify_unit(tmp_path, name, text.replace("[Service]", "[Service]\nRestrat=no"))
 
 
 def test_systemd_waits_for_an_orderly_shutdown() -> None:

@@ -419,3 +419,11 @@ def test_group_that_is_starting_shows_its_progress() -> None:
     ).build_view()
     assert [member.state for member in view.services["group:it"].members] == ["running", "waiting"]
     assert [it.problem for it in find_conditions(view)] == ["group:it should run on node1, but is not confirmed to run"]
+
+
+@pytest.mark.parametrize("is_switched_off", [False, True])
+def test_node_that_has_shut_down_is_told_from_one_that_was_switched_off(is_switched_off: bool) -> None:
+    heartbeat = {"heartbeat/node1": {"departed": True, "switched_off": is_switched_off}}
+    view = Example(nodes=NODE1_LOST, documents=heartbeat).build_view()
+    (offline,) = (it for it in find_conditions(view) if it.code is WarningCode.NODE_OFFLINE)
+    assert ("has shut down in order" in offline.text) != is_switched_off

@@ -34,6 +34,10 @@ is only an outage of the store, because there is always one store, and it loses 
 10. `hacore recover` raises the store's *generation*. Of two stores, the machine with the lower generation marks its
     member as outdated, and rejoins. If it has been serving, it is reset first, which ends its services.
 
+A machine that shuts down *departs* with its vote, so that the peer needs no takeover. It forgets first that its member
+is current, because that member falls behind although its machine was never off. etcd cannot force a member whose log
+has its own removal, so the machine keeps a copy from before. It is then like the loser of a takeover.
+
 The LRMs of a pair list only themselves in their locks. So services keep running during a takeover and without one, and
 a lost node's services are recovered only when it is verified to be off, or has returned.
 """
@@ -92,6 +96,13 @@ OTHERS_OFF = Fact(
     "In `hacore recover`: an operator has confirmed that the others are off, and none has answered since the hold. "
     "Otherwise: all devices of one of the peer's levels have just reported off, and none on.",
 )
+LEAVING = Fact("LEAVING", FactSource.LOCAL, "This process runs at the machine's shutdown, between hacore and etcd.")
+VOTE_SPARE = Fact(
+    "VOTE_SPARE",
+    FactSource.DEVICE,
+    "Both members vote. According to the documents, this node has departed, has released its lock, and has stopped its "
+    "frozen services. It has just claimed the departure there, which excludes that of the peer.",
+)
 STEP_DONE = Fact("STEP_DONE", FactSource.LOCAL, "The last action has succeeded. After a failure, it may be half done.")
 
 NOTE_CURRENT = Action("NOTE_CURRENT", Scope.DEVICE, "Note until the next boot that the member is current.")
@@ -108,6 +119,14 @@ STOP_NODE = Action("STOP_NODE", Scope.DEVICE, "Stop hacore and its services on t
 RECORD_RECOVERY = Action("RECORD_RECOVERY", Scope.DEVICE, "Record the decision on disk, with a new generation.")
 MARK_OUTDATED = Action("MARK_OUTDATED", Scope.DEVICE, "Record that generation on disk, and keep the member down.")
 RESET_MACHINE = Action("RESET_MACHINE", Scope.DEVICE, "Reset this machine at once, as its watchdog would.")
+FORGET_CURRENT = Action("FORGET_CURRENT", Scope.DEVICE, "Remove the note that the member is current.")
+COPY_DATA = Action("COPY_DATA", Scope.DEVICE, "Copy the member's data, in case the peer is lost before the rejoin.")
+MOVE_LEADER = Action("MOVE_LEADER", Scope.DEVICE, "Make the peer's member the leader, which saves an election.")
+REMOVE_MEMBER = Action("REMOVE_MEMBER", Scope.DEVICE, "Remove this machine's member, through the peer's.")
+END_CLAIM = Action(
+    "END_CLAIM", Scope.DEVICE, "Delete the claim. Until such a write, etcd 3.4 and 3.5 forget the removal in a crash."
+)
+RESTORE_COPY = Action("RESTORE_COPY", Scope.DEVICE, "Replace the data of the removed member with the copy.")
 REJOIN_STORE = Action(
     "REJOIN_STORE",
     Scope.DEVICE,
@@ -137,8 +156,15 @@ TAKEOVER = Table(
         State("forced", "The member was started alone."),
         State("confirmed", "The confirmation was written."),
         State("closing", "The forced member was stopped."),
+        State("leaving", "The machine shuts down, so the documents are read."),
+        State("forgotten", "The member is no longer current."),
+        State("copied", "The member's data was copied."),
+        State("following", "The peer's member leads."),
+        State("removed", "The member was removed."),
+        State("departed", "The claim was deleted."),
     ),
     (
+        Row("takeover.watching.leave", "watching", LEAVING, "leaving"),
         Row("takeover.watching.force", "watching", DECISION_RECORDED, "forced", do=(FORCE_MEMBER,)),
         Row(
             "takeover.watching.release",
@@ -236,5 +262,20 @@ TAKEOVER = Table(
         *_step_rows("forced", CONFIRM_OTHERS_OFF, "confirmed"),
         *_step_rows("confirmed", HOLD_MEMBER, "closing"),
         *_step_rows("closing", CLEAR_DECISION, "watching"),
+        Row("takeover.leaving.forget", "leaving", VOTE_SPARE, "forgotten", do=(FORGET_CURRENT,)),
+        Row("takeover.leaving.stay", "leaving", ALWAYS, "watching", ends_round=True),
+        *_step_rows("forgotten", COPY_DATA, "copied"),
+        *_step_rows("copied", MOVE_LEADER, "following"),
+        *_step_rows("following", REMOVE_MEMBER, "removed"),
+        *_step_rows("removed", END_CLAIM, "departed"),
+        Row(
+            "takeover.departed.restore",
+            "departed",
+            ALWAYS,
+            "watching",
+            do=(RESTORE_COPY,),
+            ends_round=True,
+            why="even after a failed write: a peer that has forgotten the removal needs this member to repeat it",
+        ),
     ),
 )
