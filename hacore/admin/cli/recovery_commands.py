@@ -84,9 +84,9 @@ You confirm that all old machines are off. If they are running but cut off, serv
 while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied before it
 joins. The command can be repeated after an interruption. See docs/howto/backup.md.
 
-The new nodes keep contacting the old ones. An old node that they reach runs no services any more, and is reset if it
+The new nodes keep contacting the nodes in the backup. One that they reach runs no services any more, and is reset if it
 is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off from the new
-nodes runs all services a second time.
+nodes runs all services a second time. So does a cluster that was restored from this file earlier.
 
 \b
 Examples:

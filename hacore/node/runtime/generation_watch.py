@@ -120,7 +120,7 @@ class GenerationWatch:
         self._directory, self._node, self._store, self._list_powered = directory, node, store, list_powered
         self._is_active = has_generations(directory)
         self._snapshot, self._generation_s = Snapshot({}, 0), now_s()
-        self._saved_revision = 0
+        self._saved_revision = self._higher_generation = 0
         self._watcher, self._saver = BackgroundTask(self._watch, "notices"), BackgroundTask(self._save, "devices")
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -152,5 +152,8 @@ class GenerationWatch:
         """If the generation is higher, answer, record that, and reset the machine, which ends its services."""
         with suppress(HacoreError, OSError):  # the notice is repeated
             if self._is_active and number > run_steps(self._directory, read_generation()):
+                self._higher_generation = number
+            # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
+            if self._higher_generation:
                 answer()
-                run_steps(self._directory, generations.leave_running_store(number))
+                run_steps(self._directory, generations.leave_running_store(self._higher_generation))

@@ -31,6 +31,11 @@ def boot(cluster: DeployedCluster, *names: str) -> None:
         cluster.machines[name].boot("basic.target")
 
 
+def switch_all_off(cluster: DeployedCluster) -> None:
+    for machine in cluster.machines.values():
+        machine.power_off()
+
+
 def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
     with ExitStack() as cleanup:
         cluster = DeployedCluster(tmp_path, cleanup, package, 13, len(PEERS))
@@ -68,14 +73,16 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
     cluster.follow(iter(read_steps(PAGE)), "The result")
     site = Site(cluster, is_pair=False)
     site.add_services()
-    for name in OLD:
-        site.power_off(name)
+    with site.expect_restarts():
+        switch_all_off(cluster)
+        site.switch_on()
+    switch_all_off(cluster)
+    boot(cluster, "alpha")
     assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore recover --yes")
     wait_for_services(site, "alpha")
     own_starts = site.list_starts("alpha")
 
     # Nothing can prevent this double run, but it ends with the cut.
-    cluster.net.heal()
     cluster.net.isolate(0)
     boot(cluster, *OLD)
     wait_for("the second copy", (cluster.shared / "twice").exists, MAX_WAIT_S)

@@ -1,13 +1,20 @@
 """How a recovery chooses a generation, and which machines are then told about it."""
 
+from pathlib import Path
+from typing import Any, cast
+
 import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
+from hacore.core.membership.etcd_member import GENERATION_FILE
+from hacore.core.membership.machine_requests import ReadFile, Systemctl, WriteFile
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON, Document, RequestGenerator, Snapshot
 from hacore.linux.peer_socket import PeerKeys
-from hacore.node.runtime.generation_watch import list_lost_machines
+from hacore.node.config.machine import SYSTEM_DIRECTORY
+from hacore.node.runtime import generation_watch
+from hacore.node.runtime.generation_watch import GenerationWatch, list_lost_machines
 from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listener_key
 
 SECRET, DOCKER = "1" * 64, "172.17.0.1"
@@ -50,3 +57,28 @@ def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
     old = PeerDirectory(PeerKeys.derive("2" * 64), LISTENERS).for_successor()
     restored = {GENERATION_KEY: dump(Generation(5, old_cluster=dump(old)))}
     assert list_lost_machines(make_snapshot(restored)) == [PeerDirectory(old.keys, ONLY_B)]
+
+
+def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    files, events = {GENERATION_FILE: "5"}, list[str]()
+
+    def run_steps(_: Path, steps: RequestGenerator[object]) -> object:
+        answer = None
+        while True:
+            try:
+                request, answer = steps.send(answer), None
+            except StopIteration as end:
+                return end.value
+            match request:
+                case ReadFile(path):
+                    answer = files[path]
+                case WriteFile(path, text):
+                    files[path] = text
+                case Systemctl(words):
+                    events.append(words[0])
+
+    monkeypatch.setattr(generation_watch, "run_steps", run_steps)  # the real one would reset this computer
+    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
+    for number in (4, 5, 6, 6):
+        watch.receive_notice(number, lambda: events.append("answer"))
+    assert (files, events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
