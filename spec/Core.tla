@@ -5,33 +5,49 @@
 (* Each node has a lock in a linearizable store. Each renewal of the lock allows the    *)
 (* node's daemon, the LRM, to move the deadline of a watchdog. Without renewals, the    *)
 (* watchdog resets the node before the lock expires. So a master that has taken the     *)
-(* lock has fenced the node, and may recover the service elsewhere.                     *)
+(* lock has fenced the node, and may recover the service elsewhere. While the store is  *)
+(* down, the agreement of all peers replaces a renewal. A power-off replaces the wait.  *)
 (*                                                                                      *)
-(* A step of an LRM uses only node[n] and the store; a step of a master only the store. *)
 (* No step has to be taken: a process that is paused or cut off just takes none.        *)
+(* Left out are live moves, and changes of the peers: see README.md.                    *)
 EXTENDS Naturals
 
 CONSTANTS Node,
-          W,  \* a deadline is W ticks after a renewal was sent
-          R,  \* the node has ended R ticks after a missed deadline
-          L   \* a lock expires L ticks after a renewal was carried out
+          Peer,  \* the daemons on whose clocks a lock can expire
+          W,     \* a deadline is W ticks after its request was sent
+          R,     \* the node has ended R ticks after a missed deadline
+          L      \* a lock expires L ticks after a renewal was carried out
 
 LockOutlastsNode == L >= W + R
 ASSUME LockOutlastsNode
 
 VARIABLES node,    \* node[n]: what is on node n
-          lock,    \* lock[n], in the store: its owner, and the ticks left until it expires
+          lock,    \* lock[n]: the node's lock in the store, and what others have seen since its last write
           record   \* in the store: the service's home node, and its state, one of
                    \*   "guarded": it runs only under the watchdog of its home
                    \*   "frozen":  it may run there without one: it is new, or the LRM is updated
                    \*   "down":    it runs nowhere
 vars == <<node, lock, record>>
 
+NoRequest == [due    |-> 0,   \* ticks until the deadline that an extension would allow
+              agreed |-> {}]  \* the peers that have agreed to it
+
 Booted == [reset   |-> 0,       \* ticks until the watchdog ends the node; 0 if it is closed
            due     |-> 0,       \* ticks until the deadline that a granted renewal allows
            active  |-> FALSE,   \* the LRM has set such a deadline, so it may start services
-           service |-> "none"]  \* or "starting", or "running"
-Free == [owner |-> "free", left |-> 0]
+           service |-> "none",  \* or "starting", or "running"
+           request |-> NoRequest]
+
+Written(owner, ticks) == [owner |-> owner,
+                          left  |-> [p \in Peer |-> ticks],  \* until it expires on the clock of p
+                          off   |-> FALSE]                   \* the node was off since this write
+Free == Written("free", 0)
+
+TypeOK == /\ node \in [Node -> [reset : 0..W+R, due : 0..W, active : BOOLEAN,
+                                service : {"none", "starting", "running"},
+                                request : [due : 0..W, agreed : SUBSET Peer]]]
+          /\ lock \in [Node -> [owner : {"free", "lrm", "fencing"}, left : [Peer -> 0..L], off : BOOLEAN]]
+          /\ record \in [state : {"guarded", "frozen", "down"}, home : Node]
 
 Init == /\ record \in [state : {"frozen"}, home : Node]
         /\ lock = [n \in Node |-> Free]
@@ -46,10 +62,12 @@ WriteState(new) == record' = [record EXCEPT !.state = new] /\ UNCHANGED <<node, 
 (* Time and faults. Clocks need not agree, but they run at the same rate.               *)
 
 Less(ticks) == IF ticks = 0 THEN 0 ELSE ticks - 1
-Aged(old) == IF old.reset = 1 THEN Booted ELSE [old EXCEPT !.reset = Less(@), !.due = Less(@)]
+Aged(old) == IF old.reset = 1 THEN Booted
+             ELSE [old EXCEPT !.reset = Less(@), !.due = Less(@),
+                              !.request = IF @.due > 1 THEN [@ EXCEPT !.due = @ - 1] ELSE NoRequest]
 
 Tick == /\ node' = [n \in Node |-> Aged(node[n])]
-        /\ lock' = [n \in Node |-> [lock[n] EXCEPT !.left = Less(@)]]
+        /\ lock' = [n \in Node |-> [lock[n] EXCEPT !.left = [p \in Peer |-> Less(@[p])]]]
         /\ UNCHANGED record
 
 Crash(n) == Local(n, Booted)
@@ -61,16 +79,18 @@ Arm(n) == node[n].reset = 0 /\ Local(n, [node[n] EXCEPT !.reset = W + R])
 
 Renew(n) ==  \* The request took `delay` ticks to reach the store. A lost answer is as useless as W ticks.
   /\ lock[n].owner # "fencing"
-  /\ lock' = [lock EXCEPT ![n] = [owner |-> "lrm", left |-> L]]
+  /\ lock' = [lock EXCEPT ![n] = Written("lrm", L)]
   /\ \E delay \in 0..W : node' = [node EXCEPT ![n].due = W - delay]
   /\ UNCHANGED record
 
+CanMove(n, due) == due > 0 /\ node[n].reset > R  \* Neither the new deadline nor the old one has passed.
+Moved(n, due) == [node[n] EXCEPT !.reset = due + R, !.request = NoRequest]
+
 Feed(n) ==  \* However late the answer is, the deadline counts from the request.
-  /\ node[n].due > 0
-  /\ node[n].reset > R
-  /\ Local(n, [node[n] EXCEPT !.reset = node[n].due + R, !.due = 0, !.active = TRUE])
+  CanMove(n, node[n].due) /\ Local(n, [Moved(n, node[n].due) EXCEPT !.due = 0, !.active = TRUE])
 
 (* Only then does it read the record. Its worker may start the service much later.      *)
+(* For brevity, the LRM writes the record itself; the real one reports to the master.   *)
 
 IsMine(n, state) == node[n].active /\ record = [state |-> state, home |-> n]
 
@@ -82,29 +102,56 @@ ReportStop(n) == IsMine(n, "guarded") /\ node[n].service = "none" /\ WriteState(
 
 (* An LRM may give up or be killed at any time, but its watchdog stays while needed.    *)
 
-GiveUp(n) == \E rest \in {node[n].service, "none"} :
-               Local(n, [node[n] EXCEPT !.active = FALSE, !.due = 0, !.service = rest])
+GiveUp(n) == \E rest \in {node[n].service, "none"}, open \in {node[n].request, NoRequest} :
+               Local(n, [node[n] EXCEPT !.active = FALSE, !.due = 0, !.service = rest, !.request = open])
 
 MayLeave(n) == /\ ~node[n].active /\ node[n].due = 0
                /\ node[n].service = "none" \/ record.state = "frozen"
 
-Close(n)   == MayLeave(n) /\ Local(n, [node[n] EXCEPT !.reset = 0])
+Close(n)   == MayLeave(n) /\ Local(n, [node[n] EXCEPT !.reset = 0, !.request = NoRequest])
 Release(n) == MayLeave(n) /\ lock[n].owner = "lrm" /\ WriteLock(n, Free)
+
+-------------------------------------------------------------------------------
+(* Lease extension. A renewal protects the node only because it restarts the count of   *)
+(* each peer. So an LRM that cannot reach the store asks the peers for just that.       *)
+
+Ask(n) == node[n].reset > 0 /\ Local(n, [node[n] EXCEPT !.request = [due |-> W, agreed |-> {}]])
+
+Agree(p, n) ==  \* The reply may be lost, or be for a request that is no longer open.
+  /\ lock[n].owner = "lrm"
+  /\ lock' = [lock EXCEPT ![n].left[p] = L]
+  /\ \/ node[n].request.due > 0 /\ node' = [node EXCEPT ![n].request.agreed = @ \cup {p}]
+     \/ UNCHANGED node
+  /\ UNCHANGED record
+
+IsAgreed(n) == node[n].request.agreed = Peer
+
+Extend(n) == IsAgreed(n) /\ CanMove(n, node[n].request.due) /\ Local(n, Moved(n, node[n].request.due))
+
+-------------------------------------------------------------------------------
+(* Power-offs. A fence device or an operator confirms that a node is off. The node may  *)
+(* boot at once, but starts nothing before a renewal, and that voids the confirmation.  *)
+
+PowerOff(n) == /\ node' = [node EXCEPT ![n] = Booted]
+               /\ lock' = [lock EXCEPT ![n].off = TRUE]
+               /\ UNCHANGED record
 
 -------------------------------------------------------------------------------
 (* The master. Each step is a transaction, which fails if what it has read has changed. *)
 (* So safety depends neither on who is master, nor on why it suspects a node.           *)
 
-Fence(n) ==  \* The master has seen the lock free, or unchanged for L ticks of its own clock.
-  lock[n].left = 0 /\ WriteLock(n, [owner |-> "fencing", left |-> 0])
+Fence(n) == /\ lock[n].off \/ \E p \in Peer : lock[n].left[p] = 0
+            /\ WriteLock(n, Written("fencing", 0))
 
 Unfence(n) == lock[n].owner = "fencing" /\ WriteLock(n, Free)
 
-HasEnded == record.state = "guarded" /\ lock[record.home].owner = "fencing"
+HasEnded == \/ lock[record.home].owner = "fencing" /\ record.state = "guarded"
+            \/ lock[record.home].off  \* the only evidence for a frozen service
 
 Recover == /\ HasEnded
            /\ record' = [record EXCEPT !.state = "down"]
-           /\ lock' \in {lock, [lock EXCEPT ![record.home] = Free]}
+           /\ \/ UNCHANGED lock
+              \/ lock[record.home].owner = "fencing" /\ lock' = [lock EXCEPT ![record.home] = Free]
            /\ UNCHANGED node
 
 Place == /\ record.state = "down"
@@ -116,17 +163,19 @@ Freeze == record.state = "guarded" /\ WriteState("frozen")
 Next == \/ Tick \/ Recover \/ Place \/ Freeze
         \/ \E n \in Node : \/ Arm(n) \/ Renew(n) \/ Feed(n) \/ GiveUp(n) \/ Close(n) \/ Release(n)
                            \/ Adopt(n) \/ Spawn(n) \/ Start(n) \/ Stop(n) \/ ReportStop(n)
-                           \/ Crash(n) \/ Fence(n) \/ Unfence(n)
+                           \/ Ask(n) \/ (\E p \in Peer : Agree(p, n)) \/ Extend(n)
+                           \/ Crash(n) \/ PowerOff(n) \/ Fence(n) \/ Unfence(n)
 Spec == Init /\ [][Next]_vars
 
 -------------------------------------------------------------------------------
 Hosts == {n \in Node : node[n].service # "none"}
 
-ResetBeforeTakeover ==  \* A node that has a guarded service, or may start one, ends before its lock expires.
-  \A n \in Node : node[n].active \/ (n \in Hosts /\ record.state = "guarded") => node[n].reset \in 1..lock[n].left
+ResetBeforeTakeover ==  \* A node that has a guarded service, or may start one, ends before its lock can be taken.
+  \A n \in Node : node[n].active \/ (n \in Hosts /\ record.state = "guarded") =>
+    ~lock[n].off /\ \A p \in Peer : node[n].reset \in 1..lock[n].left[p]
 
 FenceBeforeRecover == record.state = "down" => Hosts = {}  \* So nothing is left when the home changes,
 SingleOwner == \A m, n \in Hosts : m = n                   \* and the service is never on two nodes.
 
-THEOREM Spec => [](ResetBeforeTakeover /\ FenceBeforeRecover /\ SingleOwner)
+THEOREM Spec => [](TypeOK /\ ResetBeforeTakeover /\ FenceBeforeRecover /\ SingleOwner)
 ===============================================================================

@@ -2,12 +2,12 @@
 (* HACluster implements Core: seen from any one service, each step of HACluster is a    *)
 (* step of Core, or changes nothing that Core has.                                      *)
 (*                                                                                      *)
-(* README.md lists the configurations in which TLC checks that. Lease extension, live   *)
-(* moves and power fencing are safe for further reasons, which Core does not state. For *)
-(* these, TLC checks only module Properties.                                            *)
+(* README.md lists the configurations in which TLC checks that. Live moves and changing *)
+(* peers are safe for further reasons, which Core does not state. For these, TLC checks *)
+(* only module Properties.                                                              *)
 EXTENDS HACluster
 
-CoreFeatures == {"kill", "writes", "resume"}
+CoreFeatures == {"extend", "kill", "writes", "resume", "power"}
 
 Presence(s, n) ==  \* A killed service counts as running until its last write has arrived.
   IF n \in runs[s] \/ s \in node[n].writes THEN "running"
@@ -18,10 +18,10 @@ CoreNodes(s) == [n \in Node |-> [
   reset   |-> node[n].reset,
   due     |-> node[n].due,
   active  |-> node[n].phase \in {"active.working", "active.lock_answered"},
-  service |-> Presence(s, n)]]
+  service |-> Presence(s, n),
+  request |-> [due |-> node[n].lease.due, agreed |-> node[n].lease.agreed]]]
 
-CoreLocks ==  \* Without lease extension, all CRMs have the same count.
-  [n \in Node |-> [owner |-> lock[n].owner, left |-> lock[n].left[CHOOSE c \in Crm : TRUE]]]
+CoreLocks == [n \in Node |-> [owner |-> lock[n].owner, left |-> lock[n].left, off |-> lock[n].power = "verified"]]
 
 (* In Core, the LRM itself writes that it has adopted or stopped a service. Here it     *)
 (* publishes that, and the master changes the record later. The publication counts.     *)
@@ -29,7 +29,7 @@ CoreLocks ==  \* Without lease extension, all CRMs have the same count.
 MayBeThawed(s) ==
   \/ ~record[s].acked
   \/ mode[record[s].home] = "active"
-  \/ \E change \in plan[master] : change.of = s /\ change.record.state # "freeze"
+  \/ \E change \in plan[master] : change.of = s /\ change.record.state \notin {"freeze", "recovery"}
 
 CoreState(s) ==
   LET r == record[s] IN
@@ -40,7 +40,7 @@ CoreState(s) ==
     [] OTHER                                            -> "guarded"
 
 Core(s) == INSTANCE Core WITH
-  node <- CoreNodes(s), lock <- CoreLocks, record <- [state |-> CoreState(s), home |-> record[s].home]
+  Peer <- Crm, node <- CoreNodes(s), lock <- CoreLocks, record <- [state |-> CoreState(s), home |-> record[s].home]
 
 (* Core(s)!Spec, in two parts, so that TLC can name the one that is violated.           *)
 CoreInit == \A s \in Service : Core(s)!Init

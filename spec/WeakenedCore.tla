@@ -5,18 +5,22 @@ EXTENDS Core
 
 AnyDurations == TRUE
 
-FeedFromNow(n) ==
-  /\ node[n].due > 0
-  /\ node[n].reset > R
-  /\ Local(n, [node[n] EXCEPT !.reset = W + R, !.due = 0, !.active = TRUE])
+MovedFromNow(n, due) == [node[n] EXCEPT !.reset = W + R, !.request = NoRequest]
 
 MineWithoutGuard(n, state) == record = [state |-> state, home |-> n]
 
 LeavesService(n) == ~node[n].active /\ node[n].due = 0
 
-FenceAtOnce(n) == WriteLock(n, [owner |-> "fencing", left |-> 0])
+FenceAtOnce(n) == WriteLock(n, Written("fencing", 0))
 
 EndedWithoutFence == record.state = "guarded"
 
 EndedIfFrozen == lock[record.home].owner = "fencing"
+
+AgreedByOne(n) == node[n].request.agreed # {}
+
+OffUnverified(n) == WriteLock(n, [lock[n] EXCEPT !.off = TRUE])
+
+(* A constraint that keeps two nodes small: only one is extended or powered off.        *)
+OthersArePlain == \A n \in Node \ {CHOOSE m \in Node : TRUE} : node[n].request = NoRequest /\ ~lock[n].off
 ===============================================================================

@@ -61,7 +61,7 @@ def test_configurations_that_must_fail_lack_one_safeguard_and_the_others_none() 
         weakenings = find_weakenings(config.text)
         assert len(weakenings) == (1 if config.must_fail else 0), config.name
         used.update(weakenings)
-    assert used == WEAKENED
+    assert used == WEAKENED - {"OthersArePlain"}  # a constraint, which removes no safeguard
 
 
 @pytest.mark.parametrize("path", PASSING_CONFIGS, ids=lambda path: path.stem)
