@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,11 +17,12 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.admin.machine.shared_volumes import find_autoactivation
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
-from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -153,10 +154,12 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
 
 def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
     """Search for anything else that would start a service here, so that it could run twice, and for local data."""
+    parts = {}
     for sid, resource in resources_of(snapshot).items():
         try:
             service = open_service(sid, resource.config, state_path(directory, node), node, resource.holds)
             search, risk = service.check_starters(), change_checks.check_recovery(service)
+            parts[sid] = service.parts
         except ServiceError as problem:
             yield Condition(
                 WarningCode.SERVICE_UNCHECKED, sid, str(problem), f"fix that on this node, or run `hacore set {sid}`"
@@ -177,6 +180,17 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
     for starter in check_starters().found:
         fix = "do that if it belongs to a service of hacore, which could run twice"
         yield Condition(WarningCode.AUTOSTART_FOUND, "", starter, fix)
+    yield from _check_volumes(parts)
+
+
+def _check_volumes(services: Mapping[str, Sequence[Part]]) -> Iterator[Condition]:
+    try:
+        for sid, volume, fix in find_autoactivation(services):
+            text = f"udev activates {volume} of {sid} on this machine, even while another node uses it"
+            yield Condition(WarningCode.AUTOSTART_FOUND, sid, text, fix)
+    except ServiceError as problem:  # a failure would keep the machine from joining
+        text = f"udev may activate shared volumes on this machine; that was not checked ({problem})"
+        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, 'see "RAID and LVM" in docs/production.md')
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:

@@ -19,7 +19,8 @@ from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pi
 from hacore.core.protocol.durations import Timing
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.netlink import TcpConnection, abort_connection
-from hacore.node.config.machine import Config, load_config, state_path
+from hacore.linux.systemd_units import run_program
+from hacore.node.config.machine import CONFIG_NAME, Config, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.services.registry import SERVICE_TYPES
 
@@ -45,6 +46,7 @@ def check_node(directory: Path, node: str) -> Iterator[Condition]:
     yield from _check_secrets(directory, config)
     yield from _check_state_directory(state, config)
     yield from _check_watchdog(directory)
+    yield from _check_pauses(directory, config)
     yield from _check_kernel(node_pid)
     if not node_pid:
         yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "hacore is not running", "run `systemctl start hacore`")
@@ -103,8 +105,20 @@ def _check_watchdog(directory: Path) -> Iterator[Condition]:
         fix = f"{first}make the kernel reboot after a panic: sysctl kernel.panic=5 kernel.panic_on_oops=1"
         yield Condition(WarningCode.WATCHDOG_SOFTDOG, report.uses, f"{report.uses}: {report.warning}", fix)
     if not report.tested:
+        text = f"{report.uses}: {NEVER_TESTED}; if it cannot, services may run twice"
         fix = f"run `{RESET_TEST_COMMAND}`, while hacore is stopped"
-        yield Condition(WarningCode.WATCHDOG_UNTESTED, report.uses, f"{report.uses}: {NEVER_TESTED}", fix)
+        yield Condition(WarningCode.WATCHDOG_UNTESTED, report.uses, text, fix)
+
+
+def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
+    # A fence device does not help: a lock also expires if the device is slow, or fails.
+    if "paused-vm" not in config.accepted_risks and run_program("systemd-detect-virt", "--vm"):
+        text = "this is a virtual machine: its watchdog pauses with it, so after a pause services may run twice"
+        fix = (
+            "exclude it from backups and snapshots that suspend it or save its memory; "
+            f'then add "paused-vm" to accepted_risks at the top of {directory / CONFIG_NAME}'
+        )
+        yield Condition(WarningCode.WATCHDOG_PAUSES, "", text, fix)
 
 
 def _check_kernel(node_pid: int | None) -> Iterator[Condition]:

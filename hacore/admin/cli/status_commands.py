@@ -283,7 +283,8 @@ DOCTOR_HELP = """Check whether this machine is ready to be a node, and how to fi
 
 Shows the warnings of `hacore status`, and the problems of this machine: its configuration and permissions, the store's
 encryption and write latency, etcd's quota and compaction, corosync's timeouts, the watchdog, the clock, control groups,
-the systemd unit, services that something else would start, the fence devices, and whether the other nodes answer.
+the systemd unit, services and shared volumes that something else would start, the fence devices, and whether the other
+nodes answer.
 Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
 
 Run this as root on every node, before its first start and after every change. docs/codes.md explains the codes.

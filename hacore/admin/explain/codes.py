@@ -290,7 +290,7 @@ class WarningCode(StrEnum):
     SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
     """A service cannot be checked on this node."""
     AUTOSTART_FOUND = auto(), Subject.MACHINE, Severity.WARNING
-    """Something starts by itself, and may belong to a service."""
+    """Something starts by itself, and may belong to a service: a container, a guest, an LVM volume or a RAID array."""
     PACEMAKER_FOUND = auto(), Subject.MACHINE, Severity.WARNING
     """Pacemaker runs on this machine, or starts at boot."""
     CLOCK_RATE = auto(), Subject.MACHINE, Severity.WARNING
@@ -299,6 +299,8 @@ class WarningCode(StrEnum):
     """The watchdog is a timer in the kernel."""
     WATCHDOG_UNTESTED = auto(), Subject.MACHINE, Severity.WARNING
     """The watchdog was never seen to reset this machine."""
+    WATCHDOG_PAUSES = auto(), Subject.MACHINE, Severity.WARNING
+    """The node is a virtual machine, and a [pause](watchdog.md#virtual-machines) also stops its watchdog."""
     GROUPS_UNAVAILABLE = auto(), Subject.MACHINE, Severity.WARNING
     """Services cannot get control groups that only hacore manages."""
     KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE, Severity.WARNING

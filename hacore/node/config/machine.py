@@ -53,7 +53,7 @@ from hacore.node.watchdogs import HardwareWatchdog, watchdog_info
 from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, open_trusted
 from hacore.plugins import PluginError, Plugins
 
-Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files"]
+Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files", "paused-vm"]
 
 CONFIG_NAME = "hacore.toml"
 DEFAULT_ENGINE = "sqlite"
@@ -126,7 +126,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     notify: str = ""
     """A shell command that gets events as lines of JSON on its standard input, such as `hacore -C DIR notify`."""
     accepted_risks: tuple[Risk, ...] = ()
-    """Risks that `hacore doctor` does not report as failures: `plain-http`, `no-authentication`, `readable-files`."""
+    """Risks that `hacore doctor` does not report: `plain-http`, `no-authentication`, `readable-files`, `paused-vm`."""
     store: StoreBackend = msgspec.field(default_factory=_create_default_store)
     watchdog: WatchdogDevice = msgspec.field(default_factory=WatchdogDevice)
     peers: PeerSettings = msgspec.field(default_factory=PeerSettings)

@@ -43,6 +43,7 @@ class HealthyHost:
         (path / "clock").write_text("tsc\n")
         (path / "systemctl").write_text(SYSTEMCTL.format(state=path))
         (path / "systemctl").chmod(0o755)
+        (path / "systemd-detect-virt").symlink_to("/bin/false")
         write_fence_agent(path / "fence_stand_in", FENCE_AGENT.format(state=path))
         patch.setenv("PATH", f"{path}:/usr/bin:/bin")
         patch.setattr(machine_checks, "CLOCKSOURCE_FILE", path / "clock")
@@ -70,6 +71,10 @@ class HealthyHost:
     def enable_service(self) -> None:
         (self.path / "multi-user.target.wants").mkdir()
         (self.path / "multi-user.target.wants/web.service").symlink_to("../web.service")
+
+    def become_virtual(self) -> None:
+        (self.path / "systemd-detect-virt").unlink()
+        (self.path / "systemd-detect-virt").symlink_to("/bin/true")
 
     def change_watchdog(self, **changes: Any) -> None:
         self.watchdog = replace(self.watchdog, **changes)

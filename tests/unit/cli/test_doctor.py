@@ -127,8 +127,23 @@ def test_certificate_expiry(host: HealthyHost, age_days: int, is_valid: bool) ->
     assert ("certificate_invalid" not in findings_at(result, "fail")) == is_valid
 
 
+def add_disk(host: HealthyHost, device: str) -> None:
+    config = {"agent": "heartbeat:Filesystem", "parameters": {"device": device, "directory": "/srv"}}
+    host.patch.setattr(doctor, "find_missing", lambda *_: {})
+    disk = {"node": "node2", "state": "ignored", "config": config}
+    host.cluster.put(RESOURCES, {"unit:web": {"node": "node2"}, "ocf:disk": disk})
+
+
+def break_lvm(host: HealthyHost) -> None:
+    add_disk(host, "/dev/shared/data")
+    (host.path / "lvm").symlink_to("/bin/false")
+
+
 WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
+    "virtual machine": ("watchdog_pauses", HealthyHost.become_virtual),
+    "array that udev assembles": ("autostart_found", lambda host: add_disk(host, "/dev/md0")),
+    "LVM that does not answer": ("autostart_found", break_lvm),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
     "unit disabled": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=disabled")),
     "no unit": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=")),
@@ -165,6 +180,12 @@ def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     result = host.run_doctor("--json")
     codes = sorted(condition["code"] for condition in json.loads(result.stdout))
     assert (result.exit_code, codes) == (0, sorted(["unit_inactive", code])), "the node itself does not run"
+
+
+def test_virtual_machine_is_accepted_by_a_declaration(host: HealthyHost) -> None:
+    host.become_virtual()
+    host.write(INSECURE_ETCD.format(accepted='"paused-vm"', login=""))
+    assert "watchdog_pauses" not in findings_at(host.run_doctor("--json"), "warn")
 
 
 def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
