@@ -26,13 +26,14 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypeVar
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
 
+from hacore.core.documents.redaction import MASK, is_secret
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.reset import (
     BMC_AGENTS,
@@ -229,6 +230,8 @@ class Outlet:
 
     agent: str
     parameters: Mapping[str, str]
+    secrets: Sequence[str] = ()
+    """The values that no error may repeat."""
 
 
 def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] = ()) -> str:
@@ -318,11 +321,13 @@ def _find_outlets(device: DeviceSettings, until_s: float) -> list[Outlet]:
     parameters = drop_false_booleans(metadata, values)
     if agent in BMC_AGENTS and "power_wait" in metadata.parameters:
         parameters.setdefault("power_wait", "0")  # the agent polls the machine's power anyway, so it need not sleep
+    given = device.get("parameters", {}).items()
+    secrets = [values[name] for name, value in given if isinstance(value, Mapping) or is_secret(name, value)]
     plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
     if plug_name is None or "plug_separator" not in metadata.parameters:
-        return [Outlet(agent, parameters)]
+        return [Outlet(agent, parameters, secrets)]
     plugs = parameters[plug_name].split(parameters.get("plug_separator", ","))
-    return [Outlet(agent, {**parameters, plug_name: plug}) for plug in plugs if plug.strip()]
+    return [Outlet(agent, {**parameters, plug_name: plug}, secrets) for plug in plugs if plug.strip()]
 
 
 def _cut_power(device: Device, outlets: Sequence[Outlet], until_s: float) -> bool:
@@ -354,7 +359,8 @@ def _require_ended_guest(outlet: Outlet, until_s: float) -> None:
     """Raise :class:`PowerError` unless libvirt states that the guest has ended. See :data:`VIRSH_REASON_QUERY`."""
     name = "port" if "port" in outlet.parameters else "plug"
     guest = outlet.parameters.get(name, "")
-    if _run_status(Outlet(outlet.agent, {**outlet.parameters, name: guest + VIRSH_REASON_QUERY}), until_s) != "on":
+    query = replace(outlet, parameters={**outlet.parameters, name: guest + VIRSH_REASON_QUERY})
+    if _run_status(query, until_s) != "on":
         raise PowerError(
             f"fence_virsh reports off, but libvirt does not state that {guest} was shut down, destroyed or has "
             f"crashed; run `virsh domstate {guest} --reason` on its host"
@@ -387,6 +393,8 @@ def _failure_message(outlet: Outlet, action: str, result: subprocess.CompletedPr
     if not lines:
         return text
     reason = errors[0] if errors else lines[-1]
+    for secret in filter(None, map(str.strip, outlet.secrets)):
+        reason = reason.replace(secret, MASK)
     return f"{text}: {_LOG_PREFIX.sub('', reason, count=1)}"
 
 

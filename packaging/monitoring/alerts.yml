@@ -50,7 +50,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} does not answer a peer, so an outage of the store may stop services"
+          summary: "{{ $labels.node }} does not answer a peer, so an outage of the store may interrupt services"
           description: "Run: hacore doctor"
       - alert: HacoreServiceDown
         expr: max by (job, service) (hacore_service_state{state=~"error|recovery|fence"} == 1 or hacore_service_running == 0)
@@ -137,6 +137,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "etcd's member {{ $labels.member }} is down; stop no other machine"
+          description: "Run: hacore status"
+      - alert: HacoreFenceDeviceUnusable
+        expr: max by (job, subject) (hacore_warning{code=~"fence_device_failed|pair_without_fence_device"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A fence device of {{ $labels.subject }} fails or is missing, so a failover may be slow or impossible"
+          description: "Run: hacore status"
+      - alert: HacoreVotesMissing
+        expr: max by (job) (hacore_warning{code=~"etcd_too_few_members|node_without_vote"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd has fewer voting members than it needs, or than it should have; stop no machine"
           description: "Run: hacore status"
       - alert: HacoreServiceLocked
         expr: max by (job, subject) (hacore_warning{code="service_locked"}) == 1

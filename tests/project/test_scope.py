@@ -26,7 +26,7 @@ SCOPE = {
     "settings of a service": 12,
     "settings of the cluster": 15,
     "settings of the timing": 23,
-    "codes": 129,
+    "codes": 130,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
     "trusted lines, rounded up to hundreds": 14_100,

@@ -21,8 +21,10 @@ from hacore.admin.api.redundancy import NO_QUORUM
 from hacore.admin.api.repairs import Repairer
 from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
-from hacore.admin.api.status_reader import ClusterStatus, StatusReader, find_quorum_warnings
+from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_with_members
 from hacore.admin.api.store_access import describe_service, open_as_operator, read
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.core.documents.schema import resources_of
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
@@ -46,19 +48,24 @@ class Planner:
     def node_down(self, node: str) -> Plan:
         """Preview what happens if the node fails now and is fenced."""
         require_member(self._snapshot, node)
-        if not (warnings := self._check_quorum(node)):
-            return plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+        view = view_with_members(self._store, self._snapshot)
+        warnings, reason = _list_warnings(view, node), explain_no_power_off(view, node)
+        if not (reason or any(warn_of_quorum(view, node))):
+            recovered = plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
+            return replace(recovered, warnings=warnings)
         unchanged = plan(self._snapshot, lambda seen: seen, describe=describe_service)
         started = [sid for sid, resource in resources_of(self._snapshot).items() if resource.state == "started"]
-        stranded = dict.fromkeys(started, f"is not recovered, because {NO_QUORUM}")
+        if view.is_pair:  # the other node keeps its services without the store
+            started = [sid for sid in started if unchanged.nodes.get(sid) == node]
+        reason = reason or NO_QUORUM
+        stranded = dict.fromkeys(started, f"is not recovered, because {reason}")
         return replace(unchanged, stranded=stranded, warnings=warnings)
 
     def maintenance(self, node: str) -> Plan:
         """Preview what happens if the node is put into maintenance."""
         require_member(self._snapshot, node)
-        return replace(
-            plan_command(self._snapshot, f"enable-node-maintenance {node}"), warnings=self._check_quorum(node)
-        )
+        warnings = _list_warnings(view_with_members(self._store, self._snapshot), node)
+        return replace(plan_command(self._snapshot, f"enable-node-maintenance {node}"), warnings=warnings)
 
     def migrate(self, sid: str, node: str) -> Plan:
         """Preview the migration of a service."""
@@ -68,9 +75,9 @@ class Planner:
         """Preview the relocation of a service."""
         return plan_command(self._snapshot, f"relocate {sid} {node}")
 
-    def _check_quorum(self, node: str) -> tuple[str, ...]:
-        found = find_quorum_warnings(self._store, self._snapshot, node) if self._store else ()
-        return tuple(warning.text for warning in found)
+
+def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:
+    return tuple(warning.text for warning in (*warn_of_quorum(view, node), *warn_of_lost_redundancy(view)))
 
 
 class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillController, Repairer):

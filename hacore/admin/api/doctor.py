@@ -18,7 +18,7 @@ from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.admin.machine.shared_volumes import find_autoactivation
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT
+from hacore.core.documents.node_reports import DEVICES_REPORT, PREREQUISITES_REPORT
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
@@ -86,7 +86,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
         yield from diagnose_outage(directory)
         yield from _check_peers(directory, None)
         return
-    yield from select_warnings(_add_own_prerequisites(directory, node, view) if node else view)
+    yield from select_warnings(_refresh_own_reports(directory, node, view) if node else view)
     yield from check_crash_coverage(view.snapshot)
     yield from store_checks.check_endpoints(directory, view.etcd)
     yield from store_checks.check_document_sizes(directory, view.unchecked)
@@ -107,11 +107,15 @@ def select_warnings(view: ClusterView) -> list[Condition]:
     return [it for it in find_conditions(view) if it.code.is_warning or it.code is WarningCode.START_MAY_FAIL]
 
 
-def _add_own_prerequisites(directory: Path, node: str, view: ClusterView) -> ClusterView:
-    """Return the view with what this node lacks now, instead of what it has published last."""
+def _refresh_own_reports(directory: Path, node: str, view: ClusterView) -> ClusterView:
+    """Return the view with what this node lacks now, instead of what it has published last.
+
+    Its report of fence devices is left out, because the doctor queries them: so a repair counts at once.
+    """
     configs = {sid: resource.config for sid, resource in view.resources.items()}
     missing = find_missing(state_path(directory, node), node, configs)
-    return replace(view, unchecked=with_documents(view.unchecked, {PREREQUISITES_REPORT.key(node): dump(missing)}))
+    reports = {PREREQUISITES_REPORT.key(node): dump(missing), DEVICES_REPORT.key(node): {}}
+    return replace(view, unchecked=with_documents(view.unchecked, reports))
 
 
 def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
@@ -147,6 +151,8 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
     for node, peer in ask_peers(directory, snapshot).items():
         if not peer.addresses:
             effect = "while it is online, an outage of the store stops the services here"
+            if load_config(directory).is_pair:
+                effect = "if it runs, an outage of the store may have it switched off"
             problem = f"{node} does not answer on UDP port {peer.port}; {effect}"
             fix = f"on {node}: systemctl status hacore; allow UDP port {peer.port} and its replies between all nodes"
             yield Condition(WarningCode.PEER_UNREACHABLE, node, problem, fix)

@@ -11,8 +11,9 @@ from typing import NamedTuple
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from hacore.admin.api.node_queries import ask_peers
+from hacore.admin.api.node_queries import ask_peers, find_failing_devices
 from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, read_etcd_space
+from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.core.evidence.observations import EtcdHealth
@@ -102,6 +103,7 @@ class ClusterCollector(Collector):
         except StoreError as problem:
             self._report(str(problem))
             yield "hacore_store_up", [], False
+            yield from _warning_samples(find_failing_devices(self._monitor.directory))
             return
         yield "hacore_store_up", [], True
         yield from _cluster_samples(status)
@@ -145,6 +147,11 @@ def _etcd_samples(space: SpaceReport) -> Samples:
         yield "hacore_etcd_space_alarm", [], space.has_alarm
 
 
+def _warning_samples(warnings: list[Condition]) -> Samples:
+    for code, subject in sorted({(warning.code, warning.subject) for warning in warnings}):
+        yield "hacore_warning", [code, subject], 1
+
+
 def _cluster_samples(status: ClusterStatus) -> Samples:
     for name, node in status.nodes.items():
         yield "hacore_master", [name], status.master.active and name == status.master.node
@@ -162,8 +169,7 @@ def _cluster_samples(status: ClusterStatus) -> Samples:
         yield "hacore_unexpected_exits_total", [sid], service.exits
         for member in service.members:
             yield "hacore_member_exits_total", [sid, member.id], member.exits
-    for code, subject in sorted({(warning.code, warning.subject) for warning in status.warnings}):
-        yield "hacore_warning", [code, subject], 1
+    yield from _warning_samples(status.warnings)
     yield "hacore_lock_token", ["manager"], status.master.token
     yield "hacore_manager_lock_renewals", [], status.master.renewals
     yield "hacore_commands_queued", [], len(status.commands)

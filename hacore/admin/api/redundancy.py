@@ -29,12 +29,13 @@ from hacore.core.documents.schema import (
     parse_memory,
     resources_of,
 )
+from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import find_shortages, plan, settle, with_documents
 from hacore.core.protocol.requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
-NO_ROOM = "too little memory is free"
+NO_ROOM, NO_TAKEOVER = "too little memory is free", "there is no takeover, because its fence devices cover no crash"
 ASSUMED_CPUS = 16
 """Per node. The file does not state them, because they limit nothing."""
 
@@ -110,8 +111,12 @@ def check_redundancy(
             on_progress(", ".join(failed))
             known = {sid for loss in losses if {*loss.nodes} < {*failed} for sid in loss.services}
             has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
-            has_store = has_quorum or (is_pair and size == 1)
-            outcomes = list(_simulate(start, failed)) if has_store else [(NO_QUORUM, {*started})]
+            if not (has_quorum or (is_pair and size == 1)):
+                outcomes = [(NO_QUORUM, {*started})]
+            elif is_pair and not covers_crash(dump(settings.fencing[failed[0]])):
+                outcomes = [(NO_TAKEOVER, {sid for sid, it in resources_of(start).items() if it.node in failed})]
+            else:
+                outcomes = list(_simulate(start, failed))
             for reason, down in outcomes:
                 if lost := tuple(sid for sid in started if sid in down and sid not in known):
                     losses.append(Loss(failed, lost, reason))

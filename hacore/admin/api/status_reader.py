@@ -15,7 +15,14 @@ from typing import Any, NoReturn, TypeVar
 
 from msgspec import Struct, to_builtins
 
-from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, ask_peers, read_power, wake_crm
+from hacore.admin.api.node_queries import (
+    ClusterNotRunningError,
+    LocalClusterError,
+    ask_peers,
+    find_failing_devices,
+    read_power,
+    wake_crm,
+)
 from hacore.admin.api.store_access import describe_service, open_as_operator, read_unchecked
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -44,7 +51,7 @@ from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.generation_watch import explain_outdated
-from hacore.node.runtime.lease_messages import LOOPBACK, PeerDirectory
+from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import count_etcd_votes
@@ -121,20 +128,25 @@ def read_etcd_space(store: Store) -> SpaceReport | None:
 
 
 def diagnose_outage(directory: Path) -> list[Condition]:
-    """Return what is wrong with etcd's members, for a store that does not answer; nothing for other stores."""
+    """Return what is wrong with etcd's members and with the fence devices, for a store that does not answer."""
     if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
         return [Condition(WarningCode.MACHINE_OUTDATED, "", *reason)]
+    found: list[Condition] = []
     with suppress(StoreError), closing(open_as_operator(directory)) as store:
         if isinstance(store, EtcdStore):
-            return list(find_etcd_conditions(probe_endpoints(store.gateway), is_pair=load_config(directory).is_pair))
-    return []
+            found += find_etcd_conditions(probe_endpoints(store.gateway), is_pair=load_config(directory).is_pair)
+    return found + find_failing_devices(directory)
 
 
 def find_quorum_warnings(store: Store, snapshot: Snapshot, node: str) -> tuple[Condition, ...]:
     """Ask etcd's members, and return a warning if the store would be lost with the machine of ``node``."""
-    health, listener = read_health(store), PeerDirectory.of(snapshot).listeners.get(node)
-    addresses = {*listener.addresses} - {LOOPBACK} if listener else set()
-    return tuple(warn_of_quorum(snapshot, health, node, addresses)) if health else ()
+    return tuple(warn_of_quorum(view_with_members(store, snapshot), node))
+
+
+def view_with_members(store: Store | None, snapshot: Snapshot) -> ClusterView:
+    """Return a view of these documents, with the present answers of etcd's members."""
+    health = read_health(store) if store else None
+    return ClusterView(snapshot, time_of_day_s(), etcd=health, addresses=PeerDirectory.of(snapshot).index_addresses())
 
 
 FIRST_PAUSE_S = 0.01
@@ -168,13 +180,14 @@ class StatusReader:
         needs_pings = view.local_cluster is not None and view.silent_lock_holders
         peers = ask_peers(self._directory, view.unchecked) if needs_pings else {}
         extenders = {node: peer.extended_by for node, peer in peers.items()}
+        addresses = PeerDirectory.of(unchecked).index_addresses()
         # The note is also missing while hacore-takeover is stopped. That matters only to daemons that start.
         outdated = explain_outdated(self._directory, unchecked, needs_note=not has_master)
-        view = replace(view, extenders=extenders, etcd=self.read_health(), outdated_machine=outdated)
+        view = replace(
+            view, extenders=extenders, etcd=self.read_health(), outdated_machine=outdated, addresses=addresses
+        )
         if view.etcd and view.etcd.members:
-            return replace(
-                view, votes=count_etcd_votes(view.etcd.members, PeerDirectory.of(unchecked).index_addresses())
-            )
+            return replace(view, votes=count_etcd_votes(view.etcd.members, addresses))
         return replace(view, votes=Votes()) if local and local.power else view
 
     def read_health(self) -> EtcdHealth | None:

@@ -15,6 +15,7 @@ from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.completion import complete_node, complete_service, node_argument, service_argument
 from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import format_columns, print_answer
+from hacore.core.errors import StoreError
 from hacore.linux.clock import time_of_day_s
 
 if TYPE_CHECKING:
@@ -81,7 +82,14 @@ def moved(sid: str, as_json: bool) -> None:
 @json_option
 def waiting(sid: str, as_json: bool) -> None:
     """Explain what SERVICE, or the whole cluster, waits for now."""
-    _print(open_cluster().why().waiting(sid), as_json)
+    from hacore.admin.api.status_reader import diagnose_outage
+
+    try:
+        _print(open_cluster().why().waiting(sid), as_json)
+    except StoreError:
+        for condition in diagnose_outage(click.get_current_context().obj):
+            click.echo(f"warning: {condition.text}", err=True)
+        raise
 
 
 def _format_answer(answer: Answer) -> Iterator[str]:

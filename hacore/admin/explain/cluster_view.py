@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Literal, NamedTuple
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -292,6 +293,8 @@ class ClusterView:
     """The votes for the store's quorum; None if they are unknown."""
     outdated_machine: tuple[str, str] | None = None
     """Why the machine that has read this runs no services, and the remedy."""
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    """The nodes by their addresses."""
 
     @cached_property
     def snapshot(self) -> Snapshot:
@@ -426,6 +429,11 @@ class ClusterView:
         if explain_quorum_cost(self.snapshot, self.manager, self.votes, node):
             return f"do not fence or reset {node}, because the store's quorum needs it"
         return f"{purpose}, run `hacore fencing off {node}`"
+
+    def list_voters_on(self, node: str) -> list[str]:
+        """Return the names of etcd's voting members that have the node's name, or one of its addresses."""
+        members = self.etcd.members if self.etcd else ()
+        return [it.name for it in members if node in {it.name, self.addresses.get(urlsplit(it.url).hostname or "")}]
 
     def is_online(self, node: str) -> bool:
         """Whether the node is in operation, in maintenance or not."""

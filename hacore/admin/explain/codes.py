@@ -91,12 +91,16 @@ class WarningCode(StrEnum):
     """etcd has raised the alarm NOSPACE, and rejects writes."""
     ETCD_NO_MAJORITY = auto(), Subject.CLUSTER, Severity.WARNING
     """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
-    ETCD_SINGLE_MEMBER = auto(), Subject.CLUSTER, Severity.WARNING
-    """etcd has only one voting member, although there are several nodes and endpoints."""
+    ETCD_TOO_FEW_MEMBERS = auto(), Subject.CLUSTER, Severity.WARNING
+    """etcd has fewer than three voting members, or in a pair only one, so it needs each of them."""
+    NODE_WITHOUT_VOTE = auto(), Subject.NODE, Severity.WARNING
+    """The node or witness should have a voting member of etcd, but that was removed, or has not joined."""
     AUTHORITY_SINGLE_COPY = auto(), Subject.NODE, Severity.WARNING
     """No other node reports a copy of the certificate authority."""
     PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE, Severity.WARNING
     """The node of a pair has no fence device, or [none that covers a crash](fencing.md#a-node-that-is-off-already)."""
+    FENCE_DEVICE_FAILED = auto(), Subject.NODE, Severity.FAILURE
+    """A fence device of the node fails, or reports off while the node runs. The other nodes query it each minute."""
     CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
     """The certificate of an etcd member, or of this machine, expires within 60 days."""
     RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING
@@ -281,8 +285,6 @@ class WarningCode(StrEnum):
     """The clock source stops while interrupts are disabled."""
     WATCHDOG_UNUSABLE = auto(), Subject.MACHINE, Severity.FAILURE
     """The watchdog is missing, emulated, or cannot be used."""
-    FENCE_DEVICE_FAILED = auto(), Subject.MACHINE, Severity.FAILURE
-    """A fence device does not report its state."""
     SERVICE_OTHER_STARTER = auto(), Subject.MACHINE, Severity.FAILURE
     """Something else would start a service, too."""
     SERVICE_DISK_CONFLICT = auto(), Subject.MACHINE, Severity.FAILURE

@@ -21,7 +21,7 @@ from hacore.admin.explain.cluster_view import (
     InvalidDocument,
 )
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age
-from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, find_etcd_conditions
+from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
     check_node_reports,
@@ -60,7 +60,8 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
     if view.etcd:
-        yield from find_etcd_conditions(view.etcd, is_pair=view.is_pair, nodes=members_of(view.snapshot))
+        yield from find_etcd_conditions(view.etcd, is_pair=view.is_pair)
+        yield from check_votes(view, view.etcd)
         yield from check_expiry(view.etcd, view.time_of_day_s)
 
 

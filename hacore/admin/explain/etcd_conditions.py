@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, format_age
+from hacore.core.documents.schema import PAIR_SIZE, members_of
 from hacore.core.evidence.etcd_verdicts import (
     MemberVerdict,
     has_leader,
@@ -14,6 +16,8 @@ from hacore.core.evidence.etcd_verdicts import (
 )
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 
+FAULT_TOLERANT_ETCD_MEMBERS = 3
+"""The fewest members of etcd that keep their quorum without one of them."""
 EXPIRY_WARNING_DAYS = 60
 RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore init --tls --rotate certificates"
 CLOCK_OR_RENEWAL_ADVICE = (
@@ -82,7 +86,7 @@ _REPLACEMENTS = {
 """Further remedies, each after its condition. They need a quorum."""
 
 
-def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool, nodes: Collection[str] = ()) -> Iterator[Condition]:
+def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool) -> Iterator[Condition]:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
         problem = "etcd is full and rejects writes (alarm NOSPACE), so no service is moved or recovered"
@@ -95,19 +99,30 @@ def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool, nodes: Collection
             yield Condition(WarningCode.ETCD_CLOCK_DIFFERS, member.name, problem, _CLOCK_ADVICE)
     if is_majority_absent(health):
         yield _describe_absent_majority(is_pair=is_pair)
-    if len(health.members) == 1 and health.endpoint_count > 1 and len(nodes) > 1:
-        name = health.members[0].name
-        problem = f"{name} is etcd's only voting member, so the store is lost if that machine is"
-        remedy = (
-            f"add members: {IF_OWN_ETCD}, run `hacore join root@{name}` on the other machines, "
-            "with --replace for those that were members"
-        )
-        if is_pair:
-            remedy = (
-                "the other machine rejoins by itself once it runs: see `systemctl status hacore-takeover` there; "
-                f"a new machine needs `hacore join root@{name}`, with --replace if it replaces one"
-            )
-        yield Condition(WarningCode.ETCD_SINGLE_MEMBER, "", problem, remedy)
+
+
+def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
+    """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
+    names, nodes = [member.name for member in health.members], members_of(view.snapshot)
+    if not (names and health.is_listed_by_etcd):
+        return
+    # A store on a single machine of its own is its operator's choice.
+    is_chosen = len(names) == health.endpoint_count == 1 and not any(map(view.list_voters_on, nodes))
+    if len(nodes) > 1 and len(names) < (PAIR_SIZE if view.is_pair else FAULT_TOLERANT_ETCD_MEMBERS) and not is_chosen:
+        problem = f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}"
+        remedy = f"add members: {IF_OWN_ETCD}, run `hacore join root@{names[0]}` on another machine, or with --witness"
+        if view.is_pair:
+            remedy = f"start the other machine; a new one needs `hacore join root@{names[0]}`"
+        remedy += "; add --replace if the machine replaces a member"
+        yield Condition(WarningCode.ETCD_TOO_FEW_MEMBERS, "", problem, remedy)
+    for name in nodes:
+        if view.is_pair and not view.list_voters_on(name):
+            yield _describe_missing_vote(name)
+
+
+def _describe_missing_vote(name: str) -> Condition:
+    remedy = "if it has joined before, it rejoins by itself: see `systemctl status hacore-takeover` there"
+    return Condition(WarningCode.NODE_WITHOUT_VOTE, name, f"{name} has no vote in etcd, so it cannot take over", remedy)
 
 
 def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Condition:

@@ -11,6 +11,7 @@ from hacore.admin.explain.cluster_view import (
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode
 from hacore.core.documents.node_reports import (
+    DEVICES_REPORT,
     DISK_REPORT,
     HANGS_REPORT,
     MOUNTS_REPORT,
@@ -54,6 +55,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
     yield from _check_watchdog(view, name)
     yield from _check_pair(view, name)
+    yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
@@ -132,6 +134,23 @@ def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
         if problem := explain_uncovered_crash(name, dump(levels)):
             remedy = "add a witness, or use an agent that covers a crash; see docs/fencing.md"
             yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, remedy)
+
+
+def _check_devices(view: ClusterView, name: str) -> Iterator[Condition]:
+    observers: dict[str, list[str]] = {}
+    for observer in filter(view.is_online, view.nodes):
+        for error in filter(None, DEVICES_REPORT.read(view.snapshot, observer).get(name, ())):
+            observers.setdefault(error, []).append(observer)
+    for error, nodes in observers.items():
+        yield describe_failing_device(name, ", ".join(dict.fromkeys(nodes)), error, is_pair=view.is_pair)
+
+
+def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Condition:
+    """Return the condition for a fence device of ``node`` that has failed the queries of ``observers``."""
+    effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
+    problem = f"a fence device of {node} fails on {observers} ({error}); without a working one, {effect}"
+    remedy = f"fix the device or its settings, and run `hacore fencing test {node}` there"
+    return Condition(WarningCode.FENCE_DEVICE_FAILED, node, problem, remedy)
 
 
 def check_leases(view: ClusterView) -> Iterator[Condition]:

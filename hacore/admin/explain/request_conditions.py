@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from urllib.parse import urlsplit
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
-from hacore.core.documents.schema import PAIR_KEY, settings_of, status_of
+from hacore.admin.explain.node_conditions import check_crash_coverage
+from hacore.core.documents.node_reports import list_working_levels
+from hacore.core.documents.schema import dump, settings_of, status_of
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import Snapshot
+
+_LOST_REDUNDANCY = {
+    WarningCode.ETCD_TOO_FEW_MEMBERS,
+    WarningCode.FENCE_DEVICE_FAILED,
+    WarningCode.NODE_WITHOUT_VOTE,
+    WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
+}
 
 
 def find_request_warnings(
@@ -68,18 +77,28 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
         yield Condition(WarningCode.WILL_NOT_STAY, sid, problem, remedy)
 
 
-def warn_of_quorum(
-    snapshot: Snapshot, health: EtcdHealth, node: str, addresses: Collection[str]
-) -> Iterator[Condition]:
-    """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow.
+def warn_of_lost_redundancy(view: ClusterView) -> Iterator[Condition]:
+    """Yield the warnings that a failover may be slow or impossible."""
+    yield from (condition for condition in find_conditions(view) if condition.code in _LOST_REDUNDANCY)
+    yield from check_crash_coverage(view.snapshot)
 
-    A member is on that machine if it has the node's name, or one of its ``addresses``.
-    """
-    own = {it.name for it in health.members if it.name == node or urlsplit(it.url).hostname in addresses}
+
+def explain_no_power_off(view: ClusterView, node: str) -> str:
+    """Return why a pair could not verify that the node is off after a crash; "" if it could, or the cluster is none."""
+    if not view.is_pair or covers_crash(levels := dump(list_working_levels(view.snapshot, node))):
+        return ""
+    return f"the working fence devices of {node} cover no crash" if levels else f"{node} has no working fence device"
+
+
+def warn_of_quorum(view: ClusterView, node: str) -> Iterator[Condition]:
+    """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow."""
+    snapshot, health, own = view.snapshot, view.etcd, view.list_voters_on(node)
+    if health is None:
+        return
     if not health.has_quorum_without(()) or health.has_quorum_without(own):
         return
     effect = f"without {node} nothing is recovered"
-    if snapshot[PAIR_KEY].value:
+    if view.is_pair:
         cause = _explain_no_takeover(snapshot, health, node)
     else:
         down = ", ".join(member.name for member in health.members if member.problem)

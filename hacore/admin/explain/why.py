@@ -17,9 +17,11 @@ from hacore.admin.explain.wording import (
     describe_gaps,
     describe_move,
     describe_step,
+    describe_takeover,
     explain_chain,
     find_chain,
     find_mark,
+    find_takeover,
     format_time,
     has_beginning,
     is_failover,
@@ -35,6 +37,7 @@ from hacore.node.history.cluster_history import (
     NODES,
     RESET_EVENT,
     SERVICES,
+    TAKEOVER_EVENT,
     ClusterHistory,
     Entry,
 )
@@ -116,7 +119,12 @@ def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now
     steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
     if is_marked and not (steps and steps[-1].states[-1] == "fence"):
         return build_answer(f"{node} is being fenced.", now_s, (), [_describe_lost_mark(node)])
-    resets = history.find(node, RESET_EVENT)
+    resets, takeovers = history.find(node, RESET_EVENT), history.find(node, TAKEOVER_EVENT)
+    # A master marks no node that has no services.
+    if takeovers and not is_marked and all(it.at_s < takeovers[-1].at_s for it in (*steps, *resets)):
+        last = takeovers[-1]
+        short = f"{node} was fenced: {describe_takeover(last, 'it')}."
+        return build_answer(short, last.at_s, [*_describe_last_heartbeat(last), _describe_finding(last)])
     if steps:
         mark = find_mark(history, node, steps[-1].revision)
         first = mark or steps[-1]
@@ -140,9 +148,11 @@ def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, ver
         for entry in history.find(node, "node_state", "service_state")
         if entry.revision >= first.revision and not FENCING_STATES.isdisjoint(entry.states)
     ]
-    short, missing = f"{describe_fencing(node, mark, verb)}.", []
+    short, missing = f"{describe_fencing(history, node, mark, verb)}.", []
     if mark is None:
         missing.append(_describe_lost_mark(node))
+    elif takeover := find_takeover(history, mark):  # the master's decisions had to wait for the store
+        first = takeover
     elif fate := _describe_fate(history, mark):
         short += _join_sentences(fate)
     elif not _find_return(history, mark):
@@ -237,9 +247,17 @@ def _describe_circumstances(history: ClusterHistory, mark: Entry | None) -> list
     ]
     own_events = [*_list_own_events(history, mark), _find_reset(history, mark)]
     steps = describe_course(history, [*elections, *own_events, _find_return(history, mark)])
-    if mark.since_s:
-        steps.append(Evidence(mark.since_s, f"{mark.node} wrote its heartbeat for the last time"))
-    return steps
+    if takeover := find_takeover(history, mark):
+        steps.append(_describe_finding(takeover))
+    return steps + _describe_last_heartbeat(mark)
+
+
+def _describe_last_heartbeat(entry: Entry) -> list[Evidence]:
+    return [Evidence(entry.since_s, f"{entry.node} wrote its heartbeat for the last time")] if entry.since_s else []
+
+
+def _describe_finding(takeover: Entry) -> Evidence:
+    return Evidence(takeover.at_s, takeover.about.get("finding", f"{takeover.user} confirmed that it was off"))
 
 
 # --------------------------------------------------------------------------------------------------------------- moves

@@ -9,10 +9,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
+from msgspec.structs import replace
+
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.requests import HISTORY
 from hacore.core.protocol.table import And, Fact, Guard, Not, Or, Row
-from hacore.node.history.cluster_history import MOVING_STATES, ClusterHistory, Entry
+from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
 from hacore.node.history.observer import FiredRows
 
@@ -113,8 +115,8 @@ def describe_step(history: ClusterHistory, entry: Entry) -> str:
 def describe_entry(history: ClusterHistory, entry: Entry) -> str:
     """Describe an entry in one sentence, with its reason."""
     about = entry.about
-    if entry.user:
-        return _describe_change(entry)
+    if entry.user or entry.event == TAKEOVER_EVENT:
+        return describe_takeover(entry, entry.node) if entry.event == TAKEOVER_EVENT else _describe_change(entry)
     if "moved_to" in about:
         return "; ".join(_describe_moves(history, entry))
     if entry.event in {"service_state", "node_state"}:
@@ -212,7 +214,7 @@ def is_failover(chain: list[Entry]) -> bool:
 def explain_chain(history: ClusterHistory, chain: list[Entry]) -> str:
     """Return why a service has moved; "" if the history lacks that."""
     if is_failover(chain):
-        return describe_fencing(chain[-1].node, find_mark(history, chain[-1].node, chain[-1].revision))
+        return describe_fencing(history, chain[-1].node, find_mark(history, chain[-1].node, chain[-1].revision))
     return _explain_decision(chain[0]) if has_beginning(chain) else ""
 
 
@@ -224,8 +226,35 @@ def list_fencing_steps(history: ClusterHistory, node: str) -> list[Entry]:
 def find_mark(history: ClusterHistory, node: str, revision: int) -> Entry | None:
     """Return the mark of the node's last fencing until a revision; None if the history lacks it."""
     steps = [entry for entry in list_fencing_steps(history, node) if entry.revision <= revision]
-    return next((entry for entry in reversed(steps[-2:]) if entry.states[-1] == "fence"), None)
+    mark = next((entry for entry in reversed(steps[-2:]) if entry.states[-1] == "fence"), None)
+    takeover = find_takeover(history, mark)  # it has replaced the node's heartbeat before the master could read that
+    return replace(mark, since_s=takeover.since_s) if mark and takeover else mark
 
 
-def describe_fencing(node: str, mark: Entry | None, verb: str = "was") -> str:
+def find_takeover(history: ClusterHistory, mark: Entry | None) -> Entry | None:
+    """Return the takeover that has led to a mark for fencing: the node has not been back in between."""
+    if mark is None:
+        return None
+    for entry in reversed(history.find(mark.node, TAKEOVER_EVENT, "node_started", "node_state")):
+        if entry.revision < mark.revision and entry.states[-1:] != ["unknown"]:
+            return entry if entry.event == TAKEOVER_EVENT else None
+    return None
+
+
+def describe_fencing(history: ClusterHistory, node: str, mark: Entry | None, verb: str = "was") -> str:
+    if takeover := find_takeover(history, mark):
+        return f"{node} {verb} fenced: {describe_takeover(takeover, 'it')}"
     return f"{node} {verb} fenced" + (f", {mark.about['cause']}" if mark and "cause" in mark.about else "")
+
+
+def describe_takeover(entry: Entry, subject: str) -> str:
+    """Describe why a machine has continued the store without a node, and since when that node has been missed.
+
+    ``subject`` names the node.
+    """
+    about = entry.about
+    since = f" (last heartbeat at {format_time(entry.since_s)})" if entry.since_s else ""
+    if "fault" in about:
+        return f"{subject} {about['fault']}{since}; {about.get('finding')}, and {entry.host} took over"
+    confirmation = f"{entry.user} confirmed with `hacore recover` that {subject} was off"
+    return f"the operator {confirmation}{since}, and {entry.host} continued the store alone"

@@ -28,6 +28,7 @@ from hacore.core.documents.schema import (
     CheckReport,
     CopyReport,
     DynamicStats,
+    FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -166,6 +167,8 @@ DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
 MOUNTS_REPORT: NodeReport[list[str] | None] = NodeReport("mounts/", list[str])
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
+DEVICES_REPORT: NodeReport[dict[str, list[str]]] = NodeReport("devices/", dict[str, list[str]])
+"""By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
 SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
 AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
@@ -193,6 +196,7 @@ NODE_REPORTS: tuple[NodeReport[Any], ...] = (
     HANGS_REPORT,
     DISK_REPORT,
     MOUNTS_REPORT,
+    DEVICES_REPORT,
     PREREQUISITES_REPORT,
     SOFTDOG_REPORT,
     AUTHORITY_REPORT,
@@ -357,6 +361,13 @@ def find_problem(
 def describe_defects(snapshot: Snapshot, node: str) -> str:
     """Return why the node cannot run services, as a clause about it; "" if it can. Raises DocumentError."""
     return " and ".join(DEFECTS_REPORT.read(snapshot, node).values())
+
+
+def list_working_levels(snapshot: Snapshot, node: str) -> list[list[FenceDevice]]:
+    """Return the levels of the node's fence devices of which no member reports an error. Raises DocumentError."""
+    reports = (DEVICES_REPORT.read(snapshot, member).get(node, ()) for member in members_of(snapshot))
+    failing = {number for errors in reports for number, error in enumerate(errors) if error}
+    return [level for number, level in enumerate(settings_of(snapshot).fencing.get(node, ())) if number not in failing]
 
 
 def describe_hang(subject: str) -> str:

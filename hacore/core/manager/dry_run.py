@@ -167,7 +167,7 @@ class Plan:
     converged: bool
     """Whether the cluster reaches a state in which nothing changes any more."""
     warnings: tuple[str, ...] = ()
-    """What the documents do not show: that the store needs the node."""
+    """What the master does not consider: that the store needs the node, or that redundancy is lost."""
     shortages: Mapping[str, str] = field(default_factory=dict)
     """By service: how much memory it would lack at the end."""
     doubtful_starts: Mapping[str, str] = field(default_factory=dict)

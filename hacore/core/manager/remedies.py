@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
+from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang, list_working_levels
 from hacore.core.documents.progress import is_stalled, name_stall
 from hacore.core.documents.schema import (
     PAIR_KEY,
@@ -26,7 +26,6 @@ from hacore.core.documents.schema import (
     Status,
     lrm_of,
     members_of,
-    settings_of,
     status_summary_of,
     timing_or_default,
 )
@@ -146,7 +145,7 @@ def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes | None,
     if node not in votes.working:  # its loss changes nothing, unless the count is wrong, so a majority must be seen
         absent.clear()
     left = sum(count for machine, count in votes.working.items() if machine not in absent)
-    can_take_over = snapshot[PAIR_KEY].value and node in settings_of(snapshot).fencing and not status.disarm
+    can_take_over = snapshot[PAIR_KEY].value and list_working_levels(snapshot, node) and not status.disarm
     if not votes.total or 2 * left > votes.total or (left and can_take_over):
         return ""
     return f"the store would lose its quorum: only {left} of {votes.total} votes would be certain"

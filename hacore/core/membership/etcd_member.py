@@ -10,6 +10,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 
+from msgspec import DecodeError, json
+
 from hacore.core.documents.generation import GENERATION_KEY, generation_of
 from hacore.core.errors import StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
@@ -29,10 +31,11 @@ from hacore.core.membership.machine_requests import (
     RenamePath,
     ReportStep,
     SyncDirectory,
+    TakeoverCause,
     WriteFile,
 )
 from hacore.core.membership.unit_control import control_unit, start_unit, stop_unit
-from hacore.core.protocol.requests import WORKED_FILE, Clock, Read, RequestGenerator, Snapshot, ask
+from hacore.core.protocol.requests import WORKED_FILE, Clock, Read, RequestGenerator, Snapshot, WallClock, ask
 
 ETCD_DIRECTORY = "/etc/etcd"
 ETCD_MEMBER_NAME = "hacore-etcd-member"
@@ -87,6 +90,7 @@ ETCD_PEER_TRUSTED_CA_FILE=
 # The database may have entries that the log has dropped. After a snapshot, new members copy the database instead.
 ETCD_SNAPSHOT_COUNT=1
 """
+CAUSE = "# For the history: "
 MAY_BE_OLD = "# Its data may be old.\n"
 NEW_GENERATION = "# Its new generation: "
 DECISION_FILE = f"{ETCD_DIRECTORY}/takeover"
@@ -322,7 +326,9 @@ def release_member() -> RequestGenerator[None]:
     yield from control_unit("start", "etcd", "--no-block")  # the start ends only with a quorum
 
 
-def record_decision(*, may_be_old: bool, generation: int = 0) -> RequestGenerator[None]:
+def record_decision(
+    *, may_be_old: bool, generation: int = 0, fault: str = "", finding: str = ""
+) -> RequestGenerator[None]:
     """Make each start force the member. ``may_be_old``: its data may lack confirmed writes.
 
     A recovery has a new ``generation``. It is chosen now, because the peer may be recovered later, before this ends.
@@ -332,7 +338,8 @@ def record_decision(*, may_be_old: bool, generation: int = 0) -> RequestGenerato
         text += MAY_BE_OLD
     if generation:
         text += f"{NEW_GENERATION}{generation}\n"
-    yield from WriteFile(DECISION_FILE, text)
+    cause = TakeoverCause((yield from ask(WallClock())), fault, finding)
+    yield from WriteFile(DECISION_FILE, f"{text}{CAUSE}{json.encode(cause).decode()}\n")
     yield from SyncDirectory(ETCD_DIRECTORY)
 
 
@@ -345,6 +352,14 @@ def read_new_generation() -> RequestGenerator[int]:
     """Return the generation in the recorded decision; 0 for a takeover by a device, which continues the same store."""
     found = re.search(rf"{NEW_GENERATION}(\d+)", (yield from ReadFile(DECISION_FILE)))
     return int(found[1]) if found else 0
+
+
+def read_cause() -> RequestGenerator[TakeoverCause]:
+    """Return the cause of the recorded decision, which a crash must not erase from the history."""
+    try:
+        return json.decode((yield from ReadFile(DECISION_FILE)).partition(CAUSE)[2], type=TakeoverCause)
+    except DecodeError:
+        return TakeoverCause()
 
 
 def force_member() -> RequestGenerator[None]:

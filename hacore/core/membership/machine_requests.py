@@ -155,12 +155,31 @@ class CallStore(MachineRequest[A]):
 
 @dataclass
 class RecordCommand(MachineRequest[None]):
-    """Add a command about ``node`` to the history, through the member at ``address``. A failure is only logged."""
+    """Add a command to the history. A failure is only logged."""
 
     text: str
-    node: str = ""
-    address: str = ""
-    port: int = CLIENT_PORT
+
+
+class TakeoverCause(NamedTuple):
+    """Why a machine continues the store alone. Only the history needs that."""
+
+    at_s: float = 0.0
+    """The time of day of the decision, just after the power-off or the confirmation."""
+    fault: str = ""
+    """What the peer did, such as "fell silent"; "" for a confirmation by an operator."""
+    finding: str = ""
+    """What its devices did."""
+
+
+@dataclass
+class RecordTakeover(MachineRequest[None]):
+    """Add to the history that ``node`` continues without the other members in ``seen``. A failure is only logged."""
+
+    node: str
+    cause: TakeoverCause
+    seen: Snapshot
+    address: str
+    port: int
 
 
 @dataclass
@@ -251,8 +270,8 @@ class QueryDevices(MachineRequest[list[str]]):
 
 
 @dataclass
-class SwitchOff(MachineRequest[None]):
-    """Switch the machine with these devices off. Raises a HacoreError unless it is verified to be off in time."""
+class SwitchOff(MachineRequest[str]):
+    """Switch a machine off, and return what its devices did. Raises a HacoreError unless it is verified to be off."""
 
     levels: list[list[FenceDevice]]
     timeout_s: float

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -38,7 +37,7 @@ from hacore.core.membership.machine_requests import (
     Pause,
     PingNodes,
     ReadFile,
-    RecordCommand,
+    RecordTakeover,
     RemovePath,
     ReportStep,
     SwitchOff,
@@ -118,12 +117,13 @@ class TakeoverSteps:
     def __init__(self, node: str, address: str, takeover: Takeover) -> None:
         self._node, self._address, self._takeover = node, address, takeover
         self._snapshot, self._last_text = Snapshot({}, 0), ""
+        self._finding = ""
         self._steps: dict[Action, Callable[[], RequestGenerator[None]]] = {
             protocol.NOTE_CURRENT: self._note_current,
             protocol.HOLD_MEMBER: etcd_member.hold_member,
             protocol.RELEASE_MEMBER: etcd_member.release_member,
             protocol.SWITCH_PEER_OFF: self._switch_peer_off,
-            protocol.RECORD_DECISION: partial(etcd_member.record_decision, may_be_old=False),
+            protocol.RECORD_DECISION: self._record_decision,
             protocol.FORCE_MEMBER: etcd_member.force_member,
             protocol.CONFIRM_OTHERS_OFF: self._confirm_others_off,
             protocol.CLEAR_DECISION: etcd_member.clear_decision,
@@ -257,13 +257,19 @@ class TakeoverSteps:
     def _switch_peer_off(self) -> RequestGenerator[None]:
         noted = self._takeover.seen.noted
         assert noted, "only a current member takes over"
-        yield from SwitchOff(noted.devices, find_power_off_limit_s(dump(noted.devices)))
+        self._finding = yield from SwitchOff(noted.devices, find_power_off_limit_s(dump(noted.devices)))
+
+    def _record_decision(self) -> RequestGenerator[None]:
+        is_silent = self._takeover.watch.seen.peer_failing_s is None
+        fault = "fell silent" if is_silent else "still answered, but its disk or its etcd member had failed"
+        yield from etcd_member.record_decision(may_be_old=False, fault=fault, finding=self._finding)
 
     def _confirm_others_off(self) -> RequestGenerator[None]:
         forced = self._address, etcd_member.FORCED_PORT
         snapshot = yield from CallStore(Read(("",)), *forced)
         if not isinstance(snapshot, Snapshot):
             raise StoreError(f"the forced etcd member does not answer: {snapshot.reason}")
+        yield from RecordTakeover(self._node, (yield from etcd_member.read_cause()), snapshot, *forced)
         writes = confirm_others_off(snapshot, self._node)
         if (yield from etcd_member.may_be_old()):
             writes |= distrust_replicas(snapshot)
@@ -274,7 +280,6 @@ class TakeoverSteps:
         for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
             if not isinstance((yield from CallStore(Transact({}, {key: value}), *forced)), Committed):
                 raise StoreError(f"the forced etcd member has not confirmed the write of {key}")
-        yield from RecordCommand("a takeover of the store, with all other machines off", self._node, *forced)
 
     def _rejoin(self) -> RequestGenerator[None]:
         endpoints = [etcd_member.format_url((yield from _find_peer_address()), CLIENT_PORT)]

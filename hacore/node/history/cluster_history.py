@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Annotated, TypeAlias
 
 import msgspec
 
-from hacore.core.protocol.requests import HISTORY
+from hacore.core.protocol.locks import heartbeat_key
+from hacore.core.protocol.requests import HISTORY, Snapshot
 
 FAILOVERS, CHANGES, MOVES, NODES, SERVICES = (
     f"{HISTORY}{name}" for name in ("failovers", "changes", "moves", "nodes", "services")
@@ -30,7 +32,7 @@ DOCUMENT_BY_EVENT = {
     event: key
     for key, events in {
         FAILOVERS: "fencing_requested powered_off power_off_failed recovery_blocked services_killed reset_needed "
-        "kill_failed node_reset",
+        "kill_failed node_reset takeover",
         CHANGES: "added changed removed command",
         MOVES: "rebalance move_failed move_cancelled",
         NODES: "node_state node_started master_changed lease_extended lrm_resumed lock_renewed store_unavailable "
@@ -44,6 +46,8 @@ DOCUMENT_BY_EVENT = {
 """The events that are recorded. Changes of states that belong to a failover or a move go to those documents."""
 RESET_EVENT = "node_reset"
 """Recorded after the boot: see :mod:`hacore.node.history.reset_record`."""
+TAKEOVER_EVENT = "takeover"
+"""``host`` has continued the store without ``node``. Its time is that of the power-off, or of the confirmation."""
 FENCING_STATES = frozenset({"fence", "recovery"})
 MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", *FENCING_STATES})
 """States in which a service is about to get another node."""
@@ -91,6 +95,14 @@ def shorten(value: object) -> str:
     text = ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
     text = text if len(text) <= MAX_TEXT_LENGTH else f"{text[: MAX_TEXT_LENGTH - 3]}..."
     return "".join(char if char.isprintable() else " " for char in text)
+
+
+def read_heartbeat_s(snapshot: Snapshot, node: str) -> float:
+    """Return the time of day of the node's last heartbeat; 0 if that is unknown."""
+    with suppress(msgspec.ValidationError, LookupError, TypeError):
+        at_s: float = msgspec.convert(snapshot[heartbeat_key(node)].value["at_s"], TimeOfDay)
+        return at_s
+    return 0.0
 
 
 def select_dropped(entries: Sequence[Entry], sizes: Sequence[int], max_bytes: int) -> set[int]:

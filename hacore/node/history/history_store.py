@@ -32,14 +32,16 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
+from hacore.core.membership.machine_requests import RecordTakeover
 from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import (
-    CHANGES,
     MAX_BYTES,
+    TAKEOVER_EVENT,
     ClusterHistory,
     Entry,
     TimeOfDay,
+    read_heartbeat_s,
     select_dropped,
     shorten,
     sort_entries,
@@ -140,6 +142,21 @@ def record_command(store: Store, text: str, node: str) -> None:
     _record(store, [replace(_make_entry("command", 0), node=node, about={"": shorten(text)})])
 
 
+def record_takeover(store: Store, request: RecordTakeover) -> None:
+    """Record an entry for each node without which the store continues, once. Logs a warning if that fails."""
+    node, cause, seen = request.node, request.cause, request.seen
+    base = _make_entry(TAKEOVER_EVENT, seen.revision)
+    base = replace(base, at_s=round(cause.at_s, 3) or base.at_s, host=node or base.host)
+    if cause.fault:
+        base = replace(base, user="", about={"fault": cause.fault, "finding": shorten(cause.finding)})
+    # A takeover is repeated after a crash, when it may have replaced the last heartbeats already.
+    with suppress(StoreError):
+        if any((it.event, it.at_s) == (base.event, base.at_s) for it in read_history(store).entries):
+            return
+    others = sorted(set(valid_value(MEMBERS, seen[MEMBERS].value) or ()) - {node})
+    _record(store, [replace(base, node=other, since_s=read_heartbeat_s(seen, other)) for other in others])
+
+
 def _make_entry(event: str, revision: int) -> Entry:
     host, user = shorten(socket.gethostname()), shorten(_find_login_user())
     return Entry(round(time_of_day_s(), 3), host, event, revision, user=user)
@@ -148,7 +165,7 @@ def _make_entry(event: str, revision: int) -> Entry:
 def _record(store: Store, entries: list[Entry]) -> None:
     try:
         if entries:
-            append(store, CHANGES, entries)
+            append(store, entries[0].document, entries)
     except StoreError as problem:
         logging.getLogger("hacore").warning("the change was made, but the history may lack it: %s", problem)
 

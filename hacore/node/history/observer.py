@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -18,7 +17,6 @@ from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.manager.remedies import find_faults
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import (
     JSON,
     Committed,
@@ -31,7 +29,7 @@ from hacore.core.protocol.requests import (
     Unavailable,
 )
 from hacore.core.protocol.table import Row
-from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, TimeOfDay, shorten
+from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, read_heartbeat_s, shorten
 
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
@@ -107,8 +105,7 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
         absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else "stopped responding"
         about["cause"] = shorten(fencing_causes.get(node, f"after it {absence}"))
         about["boot"] = shorten(machine.instance.partition("/")[0]) if machine else ""
-        with suppress(msgspec.ValidationError, LookupError, TypeError):
-            since_s = msgspec.convert(snapshot[heartbeat_key(node)].value["at_s"], TimeOfDay)
+        since_s = read_heartbeat_s(snapshot, node)
     if "fence" in _list_states(change):
         fencing_causes.pop(node, None)
     return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)

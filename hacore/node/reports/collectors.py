@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
@@ -19,6 +20,7 @@ from typing import Generic, TypeVar
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import (
     AUTHORITY_REPORT,
+    DEVICES_REPORT,
     DISK_REPORT,
     LOAD_REPORT,
     MOUNTS_REPORT,
@@ -40,6 +42,7 @@ from hacore.linux.file_access import open_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config.machine import has_authority
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.node.reports.device_problems import name_device, read_problems
 from hacore.node.reports.softdog_fallback import HARDWARE_MARK, is_hardware_missing
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
@@ -391,3 +394,29 @@ class AuthorityCollector(Collector[bool]):
 
     def collect(self, _duties: NodeDuties) -> bool:
         return has_authority(self._directory)
+
+
+class DeviceCollector(Collector[dict[str, list[str]]]):
+    """Publishes the errors of the fence devices that are configured now."""
+
+    report = DEVICES_REPORT
+    interval_s = 5.0
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+
+    def is_needed(self, duties: NodeDuties, published: dict[str, list[str]] | None) -> bool:
+        return bool(duties.settings.fencing or published)
+
+    def is_worth_writing(self, report: dict[str, list[str]], published: dict[str, list[str]]) -> bool:
+        # Errors may differ each time: those of fence_redfish have the address of a Python object.
+        new, old = (re.sub(r"0x\w+|\d+", "", str([*it.values()])) for it in (report, published))
+        return report.keys() != published.keys() or new != old
+
+    def collect(self, duties: NodeDuties) -> dict[str, list[str]]:
+        problems, report = read_problems(self._home), {}
+        for target, levels in duties.settings.fencing.items():
+            errors = ([problems.get(name_device(target, dump(device))) for device in level] for level in levels)
+            if any(by_level := ["; ".join(filter(None, level)) for level in errors]):
+                report[target] = by_level
+        return report

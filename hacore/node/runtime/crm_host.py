@@ -29,6 +29,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask, TaskRunner
 from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.history.observer import DaemonObserver
+from hacore.node.reports.device_problems import record_answer
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.generation_watch import GenerationWatch
@@ -54,7 +55,7 @@ class CrmHost(DaemonHost[Crm]):
     def __init__(self, crm: Crm, directory: Path, init_pid: int) -> None:
         super().__init__(crm, directory, init_pid, DaemonObserver(crm.node, boot_id()))
         self.history.record_saved_entries()
-        self.fencing = FencingWorkers(self.wake)
+        self.fencing = FencingWorkers(self.wake, self.home)
         self.peers = LeaseServer(
             crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
         )
@@ -85,10 +86,13 @@ class CrmHost(DaemonHost[Crm]):
 
 
 class DeviceMonitor:
-    """Keeps the history of one device of the node ``target``: its reports, and the node's signs of life."""
+    """Keeps the history of one device of the node ``target``: its reports, and the node's signs of life.
 
-    def __init__(self, target: str, device: DeviceSettings) -> None:
-        self.target, self.device = target, device
+    Its errors are recorded in ``home``, this node's state directory.
+    """
+
+    def __init__(self, target: str, device: DeviceSettings, home: Path) -> None:
+        self.target, self.device, self._home = target, device, home
         self.history = PowerHistory()
         self._lock = threading.Lock()
         self._heartbeat_revision, self._read_s = 0, 0.0
@@ -118,18 +122,25 @@ class DeviceMonitor:
         began_s = now_s()
         try:
             state = query_status(self.device, began_s + MONITOR_TIMEOUT_S)
-        except (PowerError, OSError):  # `hacore doctor` reports devices that fail
+        except (PowerError, OSError) as error:
+            self._record(str(error))
             return ""
         with self._lock:
-            self.history = self.history.add_report(state, began_s, now_s())
+            history = self.history = self.history.add_report(state, began_s, now_s())
+        is_refuted = 0 < history.off_s < history.alive_s
+        problem = f"{self.device['agent']} has reported off while {self.target} was running" if is_refuted else ""
+        self._record(problem)
         return state
+
+    def _record(self, problem: str) -> None:
+        record_answer(self._home, self.target, self.device, problem)
 
 
 class FencingWorkers:
     """Starts power-offs and collects their outcomes. ``wake`` is set when one has finished."""
 
-    def __init__(self, wake: threading.Event) -> None:
-        self._tasks = TaskRunner[PowerOutcome](wake)
+    def __init__(self, wake: threading.Event, home: Path) -> None:
+        self._tasks, self._home = TaskRunner[PowerOutcome](wake), home
         self._monitors: list[DeviceMonitor] = []
         self._settings_revision = 0
 
@@ -153,7 +164,7 @@ class FencingWorkers:
     def _get_monitor(self, target: str, device: DeviceSettings) -> DeviceMonitor:
         """Return the device's monitor; a new one if a parameter has changed, because it may name another machine."""
         known = (monitor for monitor in self._monitors if (monitor.target, monitor.device) == (target, device))
-        return next(known, DeviceMonitor(target, device))
+        return next(known, DeviceMonitor(target, device, self._home))
 
     def list_powered(self, since_s: float) -> list[str]:
         """Return the nodes of which a device has last reported on, and has done so after this time."""

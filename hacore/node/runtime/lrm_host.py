@@ -38,6 +38,7 @@ from hacore.node.reports.addresses import AddressCollector
 from hacore.node.reports.collectors import (
     AuthorityCollector,
     Collector,
+    DeviceCollector,
     DiskCollector,
     LoadCollector,
     MountCollector,
@@ -89,6 +90,7 @@ class LrmHost(DaemonHost[Lrm]):
         collectors: list[Collector[Any]] = [
             self.disk,
             MountCollector(home),
+            DeviceCollector(home),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             replicas,
             PrerequisiteCollector(home),

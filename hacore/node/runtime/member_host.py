@@ -20,7 +20,7 @@ from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, format_url
-from hacore.core.membership.machine_requests import PEER_PORT
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.requests import (
     Clock,
     Handlers,
@@ -38,7 +38,7 @@ from hacore.linux.systemd_units import run_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.history.history_store import record_command
+from hacore.node.history.history_store import record_command, record_takeover
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
 from hacore.node.stores import Store
 from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_members
@@ -85,7 +85,8 @@ class MemberHost:
             requests.Pause: lambda it: time.sleep(it.duration_s),
             requests.ReportStep: lambda it: report(it.text),
             requests.CallStore: self._call_store,
-            requests.RecordCommand: lambda it: record_command(self._connect(it.address, it.port), it.text, it.node),
+            requests.RecordCommand: lambda it: record_command(self._connect("", CLIENT_PORT), it.text, ""),
+            requests.RecordTakeover: lambda it: record_takeover(self._connect(it.address, it.port), it),
             requests.AskMembers: lambda it: _ask_members(it.address),
             requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),

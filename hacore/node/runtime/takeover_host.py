@@ -13,7 +13,7 @@ from typing import NoReturn
 from msgspec import DecodeError, json
 
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
-from hacore.core.documents.schema import dump
+from hacore.core.documents.schema import FenceDevice, dump
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.reset import PowerHistory, is_explicit
 from hacore.core.membership.departure import leave_pair
@@ -24,9 +24,9 @@ from hacore.core.protocol.requests import Handlers
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.systemd_status import SystemdNotifier
-from hacore.node.config.machine import load_config
-from hacore.node.fence_agents import power_off
-from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, DeviceMonitor
+from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
+from hacore.node.fence_agents import PowerError, power_off, query_status
+from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
 from hacore.node.runtime.member_host import MemberHost, lock_member, run_steps
 
 RETRY_INTERVAL_S = 10.0
@@ -44,7 +44,7 @@ def run_takeover(directory: Path) -> NoReturn:
         print(text, file=sys.stderr, flush=True)
         systemd.notify(text)
 
-    host = MemberHost(directory, report, PeerDevices().handlers)
+    host = MemberHost(directory, report, PeerDevices(directory).handlers)
     steps = TakeoverSteps(load_config(directory).node, host.run(read_own_address()), Takeover())
     systemd.notify("examining the store")
     while True:
@@ -55,8 +55,13 @@ def run_takeover(directory: Path) -> NoReturn:
 
 
 def _query_devices(request: QueryDevices) -> list[str]:
+    def query(device: FenceDevice) -> str:
+        with suppress(PowerError, OSError):
+            return query_status(dump(device), now_s() + MONITOR_TIMEOUT_S)
+        return ""
+
     with ThreadPoolExecutor() as pool:
-        return list(pool.map(lambda device: DeviceMonitor("", dump(device)).query(), request.devices))
+        return list(pool.map(query, request.devices))
 
 
 def run_departure(directory: Path) -> None:
@@ -72,8 +77,8 @@ class PeerDevices:
     Their histories are kept in a file until the next boot. Otherwise a restart would forget that a lost peer was on.
     """
 
-    def __init__(self, history_file: Path = HISTORY_FILE) -> None:
-        self._history_file = history_file
+    def __init__(self, directory: Path = SYSTEM_DIRECTORY, history_file: Path = HISTORY_FILE) -> None:
+        self._home, self._history_file = state_path(directory, load_config(directory).node), history_file
         self._monitors: list[DeviceMonitor] = []
         self.handlers: Handlers = {
             MonitorDevices: self._monitor_devices,
@@ -86,7 +91,7 @@ class PeerDevices:
         devices = [dump(device) for device in chain.from_iterable(request.levels)]
         if devices != [monitor.device for monitor in self._monitors]:
             saved = self._load_histories()
-            self._monitors = [DeviceMonitor(request.target, device) for device in devices]
+            self._monitors = [DeviceMonitor(request.target, device, self._home) for device in devices]
             for monitor in self._monitors:
                 monitor.history = saved.get(repr(monitor.device), monitor.history)
         for monitor in self._monitors:
@@ -112,6 +117,6 @@ class PeerDevices:
         with ThreadPoolExecutor() as pool:
             return frozenset(pool.map(query, self._monitors)) - {""}
 
-    def _switch_off(self, request: SwitchOff) -> None:
+    def _switch_off(self, request: SwitchOff) -> str:
         were_on = [monitor.device for monitor in self._monitors if monitor.history.has_been_on()]
-        power_off(dump(request.levels), now_s() + request.timeout_s, were_on)
+        return power_off(dump(request.levels), now_s() + request.timeout_s, were_on)

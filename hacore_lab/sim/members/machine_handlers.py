@@ -107,7 +107,8 @@ class MachineHandlers:
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
             requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
             requests.CallStore: self._call_store,
-            requests.RecordCommand: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
+            requests.RecordCommand: lambda _: self._call_store(requests.CallStore(Transact())),
+            requests.RecordTakeover: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
             requests.AskMembers: self._ask_members,
             requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
             requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
@@ -347,7 +348,7 @@ class MachineHandlers:
         state = yield from self._query(self._target)
         return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
-    def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[None]:
+    def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[str]:
         sim, target = self._sim, self._target
         if not target or not (behaviour := (yield from self._reach_device(target))):
             raise OperationFailedError("the fence device does not answer")
@@ -362,6 +363,7 @@ class MachineHandlers:
         ):
             raise OperationFailedError("switched off, but the status is on")
         yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
+        return "its device reported off"
 
 
 def _promote(peer_url: str, group: list[MemberData]) -> bool:

@@ -1,5 +1,7 @@
 """Types docs/howto/two-machines.md, and injects its faults HACORE_TEST_ROUNDS times. With -s, it prints the times."""
 
+import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -48,6 +50,8 @@ class TestFaults:
     def test_power_loss(self, pair: Site, lost: str, round_number: int) -> None:
         with pair.expect_failover(lost, "power loss in a pair"):
             pair.power_off(lost)
+        answer = json.loads(pair.cluster.run_ok(lost, f"hacore why fenced {lost} --json"))
+        assert re.search(r"fell silent \(last heartbeat at .*fence_ipmilan \(level 1\) found it off", answer["short"])
 
     def test_cut_link(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("beta", "cut link in a pair"):
@@ -72,6 +76,24 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
         pair.wait_for_message("beta", "its devices fail")
         assert pair.list_starts("alpha")[-1] == "alpha"
         pair.cluster.run_ok("beta", read_blocks(GUIDE, "Take over by hand")[0])
+    assert "confirmed with `hacore recover` that alpha was off" in pair.cluster.run_ok("beta", "hacore history alpha")
+
+
+def test_outdated_password_is_reported(pair: Site) -> None:
+    def wait_for_output(command: str, text: str) -> None:
+        pair.cluster.run_ok("beta", f"timeout 200 sh -c 'until {command} | grep \"{text}\"; do sleep 2; done'")
+
+    file = "/etc/hacore/bmc-password"
+    with pair.expect_failover("alpha"):
+        pair.cluster.run_ok("beta", f"cp {file} {file}.right; echo outdated > {file}")
+        wait_for_output("hacore status", "a fence device of alpha fails on beta")
+        assert "alpha has no working fence device" in pair.cluster.run("beta", "hacore plan node-down alpha").stdout
+        pair.power_off("alpha")
+        wait_for_output("hacore metrics", "hacore_store_up 0")
+        for command in ("status", "doctor", "why waiting"):
+            wait_for_output(f"hacore {command} 2>&1", "fence_ipmilan status")
+        wait_for_output("hacore metrics", "fence_device_failed")
+        pair.cluster.run_ok("beta", f"cp {file}.right {file}")
 
 
 def test_member_that_does_not_stop_is_killed(pair: Site) -> None:

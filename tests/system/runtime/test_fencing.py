@@ -108,7 +108,7 @@ def test_already_off_counts_only_after_an_on_while_alive(
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     wake, revisions, documents = threading.Event(), count(1), dict[str, Document]()
-    workers = crm_host.FencingWorkers(wake)
+    workers = crm_host.FencingWorkers(wake, tmp_path)
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
     for _ in range(2):
         observe(is_alive=True)

@@ -41,7 +41,7 @@ def test_device_that_returns_late_counts_by_its_earlier_reports(
                 thread.join()
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    devices, levels = PeerDevices(tmp_path / "history"), [[FenceDevice(agent)]]
+    devices, levels = PeerDevices(tmp_path, tmp_path / "history"), [[FenceDevice(agent)]]
     for script in while_alive:
         write_fence_agent(tmp_path / agent, script)
         monitor(now_s())
@@ -49,7 +49,7 @@ def test_device_that_returns_late_counts_by_its_earlier_reports(
         monitor(now_s())
     write_fence_agent(tmp_path / agent, OFF)
     monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + 3600)
-    devices = PeerDevices(tmp_path / "history")
+    devices = PeerDevices(tmp_path, tmp_path / "history")
     monitor(0.0)
     assert devices.handlers[QueryPeerPower](QueryPeerPower()) == ({"off"} if counts else set())
     if counts:

@@ -378,6 +378,12 @@ def test_two_nodes_with_fence_devices_count_as_a_pair(cluster: FakeCluster, writ
         assert "without b, the store has no majority" in cluster.run("plan", "failures", write(text)).stdout
 
 
+def test_pair_whose_devices_cover_no_crash_does_not_survive_a_failure(cluster: FakeCluster, write: Write) -> None:
+    devices = (f'[[fence_devices.{node}]]\nagent = "fence_vmware_rest"\nparameters = {{}}\n' for node in "ab")
+    answer = cluster.run("plan", "failures", write('nodes = ["a", "b"]\n' + WEB + "".join(devices)))
+    assert (answer.exit_code, "cover no crash: proc:web cannot run" in answer.stdout) == (1, True)
+
+
 def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
     groups = "".join(f'[services."group:{name}"]\nconfig.members = ["unit:nfs-server"]\n' for name in "ab")
     refusal = cluster.run_refused("apply", write(groups))

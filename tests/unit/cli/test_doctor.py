@@ -270,8 +270,8 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
 def test_doctor_shows_all_warnings_of_status(host: HealthyHost) -> None:
     use_old_etcd(host, make_etcd(expiry_s=time.time() + 3 * 86400))
     warnings = host.cluster.run_json("status")["warnings"]
-    assert [warning["code"] for warning in warnings] == ["certificate_expiring"]
-    assert warnings[0]["problem"] in host.run_doctor().stdout
+    assert [warning["code"] for warning in warnings] == ["etcd_too_few_members", "certificate_expiring"]
+    assert all(warning["problem"] in host.run_doctor().stdout for warning in warnings)
 
 
 def make_pair(host: HealthyHost, takeover: str = "inactive") -> None:
@@ -294,6 +294,23 @@ def test_pair_without_a_store_is_referred_to_its_takeover(host: HealthyHost) -> 
 
 def ping_node2_in_vain(host: HealthyHost) -> None:
     host.patch.setattr(doctor, "ask_peers", lambda *_: {"node2": PeerStatus(2378, [], [])})
+
+
+def test_pair_is_not_told_that_an_outage_stops_its_services(host: HealthyHost) -> None:
+    make_pair(host, "active")
+    ping_node2_in_vain(host)
+    output = host.run_doctor().stdout
+    assert ("node2 does not answer" in output, "stops the services" in output) == (True, False)
+
+
+def test_repaired_device_passes_before_the_next_query_of_the_daemons(host: HealthyHost) -> None:
+    host.cluster.put("devices/node1", {"node2": ["fence_stand_in status timed out"]})
+    assert "fence_device_failed" not in findings_at(host.run_doctor("--json"), "fail")
+
+
+def test_device_that_fails_only_on_another_node_is_a_failure(host: HealthyHost) -> None:
+    host.cluster.put("devices/node3", {"node2": ["fence_stand_in status timed out"]})
+    assert "fence_device_failed" in findings_at(host.run_doctor("--json"), "fail")
 
 
 OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {

@@ -123,7 +123,7 @@ ETCD_EXAMPLES = {
     WarningCode.ETCD_CLOCK_DIFFERS: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_THERE),
     WarningCode.ETCD_CERTIFICATE_REJECTED: make_etcd("expired", contact=EtcdContact.DATE_REJECTED_HERE),
     WarningCode.ETCD_NO_MAJORITY: replace(make_etcd("refused", contact=EtcdContact.REFUSED), is_listed_by_etcd=False),
-    WarningCode.ETCD_SINGLE_MEMBER: replace(make_etcd(), endpoint_count=3),
+    WarningCode.ETCD_TOO_FEW_MEMBERS: replace(make_etcd(), endpoint_count=3),
 }
 NODE1_LOST = {"node1": "unknown"}
 REPLICATED = {"replicas": {WEB: ["drbd:r0"]}}
@@ -154,6 +154,10 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.LOST_MACHINE_RETURNED: Example(documents={"lost/node2": {"node1": "powered"}}),
     WarningCode.AUTHORITY_SINGLE_COPY: Example(documents={"authority/node1": True, "authority/node2": False}),
     WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example(documents={PAIR_KEY: True}),
+    WarningCode.FENCE_DEVICE_FAILED: Example(documents={"devices/node2": {"node1": ["fence_x status timed out"]}}),
+    WarningCode.NODE_WITHOUT_VOTE: Example(
+        documents={PAIR_KEY: True}, view={"etcd": EtcdHealth([EtcdMemberHealth("node2", "", "")], {})}
+    ),
     WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),
     WarningCode.RULE_INFEASIBLE: Example(documents=make_rule("resource-affinity", affinity="positive")),
     WarningCode.MACHINE_REFUSED: Example(documents=REFUSED_MACHINE),

@@ -13,6 +13,7 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
+from hacore.admin.explain.request_conditions import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
@@ -35,7 +36,16 @@ MEMBERS_BY_STATE = {
 }
 COMMANDS = ("hacore recover", "hacore restore", "join --replace", "root@ANY-NODE --replace", "MTU", "timedatectl")
 PAIR = {PAIR_KEY: True, MEMBERS: NODES[:2]}
-FENCED_PAIR = {**PAIR, SETTINGS: {"fencing": {node: [[{"agent": "fence_x", "parameters": {}}]] for node in NODES[:2]}}}
+
+
+def fence_pair(*agents: str, errors: tuple[str, ...] = ()) -> dict[str, object]:
+    """Return the documents of a pair with one level per agent, and with these errors of the levels of node1."""
+    levels = [[{"agent": agent, "parameters": {}}] for agent in agents]
+    report = {"node1": [*errors]} if errors else {}
+    return {**PAIR, SETTINGS: {"fencing": dict.fromkeys(NODES[:2], levels)}, "devices/node2": report}
+
+
+FENCED_PAIR = fence_pair("fence_ipmilan")
 
 
 def observe(*states: str) -> EtcdHealth:
@@ -95,6 +105,10 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
         (Example(documents=FENCED_PAIR), 2, ""),
         (Example(documents=FENCED_PAIR), 1, "no voting member"),
         (Example(documents=PAIR), 2, "fence device"),
+        (Example(documents=fence_pair("fence_ipmilan", errors=("wrong password",))), 2, "wrong password"),
+        (Example(documents=fence_pair("fence_ipmilan", "fence_redfish", errors=("timed out", ""))), 2, ""),
+        (Example(documents=fence_pair("fence_ipmilan", "fence_apc", errors=("timed out", ""))), 2, "timed out"),
+        (Example(documents=fence_pair("fence_vmware_rest")), 2, "cover no crash"),
         (Example(documents=FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "disarmed"),
     ],
 )
@@ -107,6 +121,36 @@ def test_plan_counts_on_a_takeover_only_if_one_is_possible(
     plan = Planner(view.snapshot, cluster.store).node_down("node1")
     assert cause in "".join(plan.warnings)
     assert (plan.is_possible, plan.nodes["proc:web"]) == ((False, "node1") if cause else (True, "node2"))
+
+
+def test_plan_warns_of_a_failing_device_that_the_watchdog_replaces(cluster: FakeCluster) -> None:
+    view = Example(documents={"devices/node2": {"node1": ["wrong password"]}}).build_view()
+    plan = Planner(view.snapshot, cluster.store).node_down("node1")
+    assert (plan.is_possible, "wrong password" in plan.warnings[0]) == (True, True)
+
+
+def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
+    for errors, advice in ((("",), "hacore fencing off"), (("wrong password",), "do not fence")):
+        view = Example(documents=fence_pair("fence_ipmilan", errors=errors)).build_view()
+        assert advice in view.advise_fencing("node1", "")
+
+
+@pytest.mark.parametrize(
+    ("documents", "voters", "warned"),
+    [
+        ({}, "node1 node2 witness", []),
+        ({}, "elsewhere", []),
+        ({}, "node1", ["etcd_too_few_members "]),
+        ({}, "node1 node2", ["etcd_too_few_members "]),
+        (FENCED_PAIR, "node1 node2", []),
+        (FENCED_PAIR, "node1", ["etcd_too_few_members ", "node_without_vote node2"]),
+    ],
+)
+def test_missing_votes_are_warnings(documents: dict[str, object], voters: str, warned: list[str]) -> None:
+    health = EtcdHealth([EtcdMemberHealth(name, "", "") for name in voters.split()], {})
+    view = Example(documents=documents, view={"etcd": health}).build_view()
+    assert [f"{it.code} {it.subject}" for it in find_conditions(view)] == warned
+    assert [f"{it.code} {it.subject}" for it in warn_of_lost_redundancy(view)] == warned
 
 
 def test_node_of_a_pair_needs_no_other_node_for_its_lease() -> None:

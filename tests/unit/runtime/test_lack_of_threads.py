@@ -80,7 +80,7 @@ def test_node_check_is_unknown() -> None:
 
 
 def test_node_does_not_count_as_off() -> None:
-    fencing = FencingWorkers(threading.Event())
+    fencing = FencingWorkers(threading.Event(), Path())
     with no_threads():
         fencing.power_off(PowerOff("node2", 1, now_s() + MAX_WAIT_S, []))
     (outcome,) = fencing.collect_outcomes(CollectPowerOutcomes())

@@ -19,6 +19,7 @@ from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
+from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.admin.machine.template import format_config, write_config
@@ -81,11 +82,10 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
 Report: TypeAlias = Callable[[str], object]
 
 START_TIMEOUT_S = 120.0
-FAULT_TOLERANT_ETCD_MEMBERS = 3
-"""The fewest members of etcd that keep their quorum without one of them."""
 ABOUT_OTHER_MACHINES = {
     WarningCode.ETCD_MEMBER_DOWN,
-    WarningCode.ETCD_SINGLE_MEMBER,
+    WarningCode.ETCD_TOO_FEW_MEMBERS,
+    WarningCode.NODE_WITHOUT_VOTE,
     WarningCode.AUTHORITY_SINGLE_COPY,
 }
 """Warnings that are expected until all machines have joined."""
@@ -171,7 +171,8 @@ def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setu
         run_steps(directory, start_unit("hacore-takeover"))
     report("running the doctor")
     try:
-        refuse_failures(run_checks(directory))
+        # The device of a dead machine must not keep its successor from joining. The result has the warning.
+        refuse_failures(it for it in run_checks(directory) if it.code is not WarningCode.FENCE_DEVICE_FAILED)
     except RefusedError as problem:
         raise RefusedError(f"{problem}. Then repeat this command") from None
     start_daemons(directory, report)

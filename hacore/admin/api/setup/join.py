@@ -9,7 +9,6 @@ from pathlib import Path
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.doctor import check_registration
 from hacore.admin.api.setup import (
-    FAULT_TOLERANT_ETCD_MEMBERS,
     Report,
     Setup,
     check_system,
@@ -20,6 +19,7 @@ from hacore.admin.api.setup import (
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.codes import refuse_failures
+from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import (
     extract_root_password,
     has_same_passwords,

@@ -1,0 +1,49 @@
+"""The fence devices that fail this machine's queries. A pair's outdated password once showed only in the failover.
+
+Each failing device has a file that monitors without privileges can read. So `hacore status` and the metrics also have
+the error while the store is down, whether the CRM or the takeover has asked the device. The LRM publishes the files.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from hacore.core.documents.node_reports import shorten_reason
+from hacore.core.documents.redaction import mask_secrets
+from hacore.core.evidence.reset import DeviceSettings
+from hacore.linux.clock import time_of_day_s
+from hacore.linux.file_access import replace_file
+
+DIRECTORY, SUFFIX = "monitor", ".device"
+MAX_AGE_S = 300.0
+"""Each failed query rewrites its file. An older one is that of a device that has been removed."""
+
+
+def name_device(target: str, device: DeviceSettings) -> str:
+    """Return the name of the file for a device of the node ``target``. It begins with that node and an @."""
+    digest = sha256(json.dumps(mask_secrets(dict(device)), sort_keys=True).encode()).hexdigest()
+    return f"{target}@{digest[:16]}{SUFFIX}"
+
+
+def record_answer(home: Path, target: str, device: DeviceSettings, problem: str) -> None:
+    """Record why a query of a device of the node ``target`` has failed; with "", that it has succeeded."""
+    path = home / DIRECTORY / name_device(target, device)
+    with suppress(OSError):
+        if problem:
+            replace_file(path, shorten_reason(problem).encode(), 0o640)
+        elif path.exists():
+            path.unlink()
+
+
+def read_problems(home: Path) -> dict[str, str]:
+    """Return the error of each device whose last query has failed, by :func:`name_device`."""
+    problems = {}
+    with suppress(OSError):
+        for path in sorted((home / DIRECTORY).glob(f"*{SUFFIX}")):
+            with suppress(FileNotFoundError):
+                if time_of_day_s() - path.stat().st_mtime < MAX_AGE_S:
+                    problems[path.name] = path.read_text(errors="replace")
+    return problems
