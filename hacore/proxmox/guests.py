@@ -5,10 +5,9 @@
 All are optional: ``vm:100`` is the guest 100. hacore's nodes must have the same names as in Proxmox.
 
 Theory of operation. The guest's configuration is a file below the directory of one node, /etc/pve/nodes/NODE, and
-Proxmox can start it only there. So hacore moves the file before it starts a guest on another node, but only from a node
-that has released the guest, or was fenced while it had it. That a node is offline in Proxmox is no evidence, because
-its guests keep running. Nor does hacore move the file of a guest with local disks: Proxmox migrates such a guest
-from its old node, also while it is stopped.
+Proxmox can start it only there. In a move, the old node hands the file over, also that of a stopped guest; if the guest
+has local disks, Proxmox migrates it. A new node takes the file itself only from a node that was fenced while it guarded
+the guest. That a node is offline in Proxmox is no evidence, because its guests keep running.
 
 A guest is busy while it has a lock, or one of Proxmox's tasks works on it. Both are needed: a lock may outlive its
 task, a reboot takes no lock, and a backup starts the guest again after it has removed its lock.
@@ -190,13 +189,8 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""
-        number = _guest_id(sid)
-        with as_service_error(sid):
-            processes = process_search.running_processes().values()
-            if any(self._is_starter(number, process) for process in processes):
-                return [PendingStart()]
-            if process_search.in_cgroup(processes, self.cgroup.format(number)):
-                return [MainProcess(is_alive=True)]
+        if found := self.glance(sid, config):
+            return found
         if self._find_node(sid) != self.node:
             return [Processes("")]
         status = self._status(sid)
@@ -217,7 +211,14 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         return Details(None, cgroup, (numbers["cores"] * numbers["sockets"], numbers["memory"] << 20))
 
     def glance(self, sid: str, config: Config) -> Observations:
-        """Return nothing: Proxmox runs a guest only where its configuration is, or is migrating to. That is no copy."""
+        """Return a start in progress, or the processes in the guest's control group, without Proxmox's slow tools."""
+        number = _guest_id(sid)
+        with as_service_error(sid):
+            processes = process_search.running_processes().values()
+            if any(self._is_starter(number, process) for process in processes):
+                return [PendingStart()]
+            if process_search.in_cgroup(processes, self.cgroup.format(number)):
+                return [MainProcess(is_alive=True)]
         return []
 
     def start(self, sid: str, config: Config) -> None:
@@ -271,8 +272,12 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
                     signal_tasks(aborted, signal.SIGTERM)
 
         try:
-            command = (self.tool, "migrate", _guest_id(sid), target, *self.migrate_options)
-            _run_checked(sid, timeout_s, *command, watch=abort_if_cancelled)
+            # Proxmox would refuse to migrate a guest with a device of the host, which the target may have, too.
+            if self._has_ended(sid, config) and not self._list_local_disks(sid, self.node):
+                self._move_config(sid, self.node, target)
+            else:
+                command = (self.tool, "migrate", _guest_id(sid), target, *self.migrate_options)
+                _run_checked(sid, timeout_s, *command, watch=abort_if_cancelled)
         except ServiceError as problem:
             if self.find_lock(sid, config, ()) or self._find_node(sid) != self.node:
                 raise
@@ -411,15 +416,17 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         return nodes[0] if nodes else ""
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
-        """Return the node that has the configuration, unless it may be taken from there; on that node, its disks."""
+        """Return the node that has the configuration, unless it may be taken from there, and what must be moved."""
         owner = self._find_node(sid)
         if owner != self.node:
-            return NodeTies(verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)))
+            holder = verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid))
+            is_released = bool(owner) and not holder
+            return NodeTies(holder, is_left_behind=is_released and not self._list_local_disks(sid, owner))
         disks = self._list_local_disks(sid, self.node)
         if path := next((disk for disk in disks if disk.startswith("/")), ""):
             obstacle = f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1"
             return NodeTies(has_local_data=True, obstacle=obstacle)
-        return NodeTies(has_local_data=bool(disks))
+        return NodeTies(has_local_data=True)
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Move the configuration to this node."""
@@ -430,13 +437,18 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             raise ServiceError(f"{sid}: no node has a guest with this id")
         if verdicts.find_holder(self.node, owner, released_by, partial(self._status_on, sid)):
             raise ServiceError(f"{sid}: {owner} has its configuration, and it may run there; see hacore status")
-        if "lock" in self._read_settings(sid, owner):
-            raise ServiceError(f"{sid}: it is locked on {owner}")
         self._require_disks(sid, config, owner)
-        source, target = self._config_path(sid, owner), self._config_path(sid, self.node)
-        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", source, target)
-        if self._find_node(sid) != self.node:
-            raise ServiceError(f"{sid}: could not move its configuration from {owner} to {self.node}")
+        self._move_config(sid, owner, self.node)
+
+    def _move_config(self, sid: str, source: str, target: str) -> None:
+        if "lock" in self._read_settings(sid, source):
+            raise ServiceError(f"{sid}: it is locked on {source}")
+        if target != self.node and not _is_online(sid, target):  # the guest would wait for that node
+            raise ServiceError(f"{sid}: {target} is offline in Proxmox; see pvecm status")
+        paths = self._config_path(sid, source), self._config_path(sid, target)
+        _run_checked(sid, CALL_TIMEOUT_S, "mv", "--no-clobber", "--no-target-directory", *paths)
+        if self._find_node(sid) != target:
+            raise ServiceError(f"{sid}: could not move its configuration from {source} to {target}")
 
     def _status_on(self, sid: str, node: str) -> str | None:
         """Return the status of the guest on another node; None if that node is offline."""

@@ -13,6 +13,7 @@ from hacore.core.operations.driver import (
     Replicated,
     ServiceDriver,
     ServiceError,
+    is_registered,
     split_config,
 )
 from hacore.core.protocol.requests import ServiceDescription
@@ -47,7 +48,9 @@ def list_parts(sid: str, config: Config) -> list[Part]:
     """
     parts = list_members(_require_valid_id(sid), config) if is_group(sid) else [Part(sid, config)]
     for part in parts:
-        find_driver(part.sid)
+        # Each registration moves by itself, so the members could end up on different nodes.
+        if is_registered(find_driver(part.sid)) and is_group(sid):
+            raise ServiceError(f"{sid}: {part.sid} cannot be part of a group; add it alone, and see `hacore rules add`")
     return parts
 
 
@@ -76,7 +79,14 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
             return ServiceDescription(False, True, uses, instances, replicas=replicas)
         driver = find_driver(sid)
         can_migrate = issubclass(driver, Migratable) and driver.can_migrate
-        return ServiceDescription(can_migrate, driver.is_identified_by_config, uses, instances, replicas=replicas)
+        return ServiceDescription(
+            can_migrate,
+            driver.is_identified_by_config,
+            uses,
+            instances,
+            replicas=replicas,
+            is_registered=is_registered(driver),
+        )
     except Exception as problem:  # a bug in a plug-in must not end one master after the other
         # An invalid service starts nowhere, so its repair is admitted like any change. Any other may run and use more.
         is_invalid = isinstance(problem, ServiceError) and not isinstance(problem, DriverUnavailableError)

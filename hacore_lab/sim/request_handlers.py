@@ -15,7 +15,7 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import ServiceError
-from hacore.core.operations.searches import CopySearch, is_present
+from hacore.core.operations.searches import CopySearch, explain_outside_starts, is_present
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_service
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import (
@@ -551,7 +551,8 @@ class RequestHandler:
         visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
         reasons = find_reset_reasons(request.jobs, survivors, storage)
-        node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values())
+        outside_starts = explain_outside_starts(self._get_host(node), request.stopped)
+        node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values(), *outside_starts)
         return node.reset_reasons
 
     def _retransmit_later(self, node: Node) -> None:
@@ -662,8 +663,8 @@ class RequestHandler:
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""
         is_running = request.sid in worker.node.running
-        has_data_to_send = not request.live and request.sid in self.sim.services.with_local_data
-        if not (is_running or has_data_to_send) or not self._get_operations(worker).migrate(request):
+        has_data = request.sid in self.sim.services.with_local_data or request.sid in self.sim.services.owners
+        if not (is_running or (has_data and not request.live)) or not self._get_operations(worker).migrate(request):
             return False
         self._arrive(worker, request, is_running=request.live or (is_running and survives_migration(request.sid)))
         return True

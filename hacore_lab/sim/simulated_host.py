@@ -72,11 +72,19 @@ from hacore_lab.sim.simulator_control import SimulatorControl
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
-    """Describe a simulated service. The ``device`` of a ``disk`` is replicated if its name begins with ``mirror:``."""
+    """Describe a simulated service. The ``device`` of a ``disk`` is replicated if its name begins with ``mirror:``.
+
+    A ``guest`` moves while it runs if its name begins with ``vm``.
+    """
     instance = name_instance(sid, config)
     replicas = (instance,) if instance.startswith("mirror:") else ()
     return ServiceDescription(
-        sid.startswith("vm:"), sid.startswith("disk:"), (sid, instance), (instance,), True, replicas
+        sid.startswith(("vm:", "guest:vm")),
+        sid.startswith("disk:"),
+        (sid, instance),
+        (instance,),
+        replicas=replicas,
+        is_registered=sid.startswith("guest:"),
     )
 
 
@@ -416,20 +424,30 @@ class GuestDriver(SimulatedDriver, Claiming):
                 return None
             return "running" if sid in owner.running else "stopped"
 
-        holder = verdicts.find_holder(self.node, self._services.owners.get(sid, ""), released_by, read_status)
-        return super().read_registration(sid, config, released_by)._replace(holder=holder)
+        owner, ties = self._services.owners.get(sid, ""), super().read_registration(sid, config, released_by)
+        holder = verdicts.find_holder(self.node, owner, released_by, read_status)
+        is_left_behind = owner in released_by and not (holder or ties.has_local_data)
+        return NodeTies(holder, owner == self.node, ties.obstacle, is_left_behind)
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         if holder := self.read_registration(sid, config, released_by).holder:
             raise ServiceError(f"{sid}: it may run on {holder}")
         self._services.owners[sid] = self.node
 
+    def migrate(self, sid: str, config: Config, target: str) -> bool:
+        if self._services.owners.get(sid) != self.node or not super().migrate(sid, config, target):
+            return False
+        self._services.owners[sid] = target
+        return True
+
 
 class CopyDriver(SimulatedDriver):
     """Also observes what something else has started on the node, and stops only that."""
 
     def _observe_processes(self, service: str, part: str) -> Observations:
-        return _RUNS if service in self._machine.copies else super()._observe_processes(service, part)
+        if service in self._machine.copies:
+            return _RUNS
+        return _HAS_ENDED if service.startswith("guest:") else super()._observe_processes(service, part)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         if (service := _find_service(sid, config)) not in self._services.stuck:

@@ -3,7 +3,8 @@ one.
 
 Details that the names do not express:
 
-- ServicesGuarded: a service arrives at a node by a live move; its record names source and target.
+- ServicesGuarded: a service arrives at a node by a live move; its record names source and target. A guest that is
+  registered with another node than its record's is exempt there, also from FenceBeforeRecover.
 - FenceBeforeRecover: checked when a node's lock is taken as evidence that the node is fenced.
 - OneMaster: a write of the manager status takes effect only for the owner of the manager lock with its present token,
   and a token belongs to one process.
@@ -85,7 +86,8 @@ class SafetyChecker:
             return True
         arrives = record["state"] in {"migrate", "fence"} and record.get("target") == node.name
         frozen = record["state"] == "freeze" and record["node"] == node.name
-        return bool(arrives or frozen or record["state"] == "new")
+        is_holder = self.sim.services.owners.get(sid) == node.name != record["node"]
+        return bool(arrives or frozen or is_holder or record["state"] == "new")
 
     def find_guarded_services(self, node: Node) -> list[str]:
         """The services that run there and need a watchdog: they are neither frozen, new, arriving nor unmanaged."""

@@ -24,6 +24,7 @@ SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "
 """The states of a service record that are mapped to the specification; request_start is mapped to stopped."""
 UNSPECIFIED_FACTS = {
     "DISARMING",
+    "REGISTERED",
     "START_FAILED",
     "STOP_FAILED",
     "CLEANUP_FAILED",

@@ -18,7 +18,6 @@ from model_check.report.outcome import Check, Verdict
 
 NO_MANUAL_MOVES = "The model has no disarm in mode ignore, during which operators move services by hand."
 UNREACHABLE_ROWS = {
-    "service.migrate.wrong_node": "In the model, no service is removed during a live move.",
     "worker.begin.arrived": "Placement and commands always name another node than the service's own.",
     "disarm.disarming.arm_after_moves": NO_MANUAL_MOVES,
     "disarm.disarmed.arm_after_moves": NO_MANUAL_MOVES,

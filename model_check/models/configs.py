@@ -41,9 +41,9 @@ EVENTS = {
     "stop": "an operator requests that services be stopped, started or disabled",
     "move": "an operator or placement moves services, stopping them first",
     "live_migration": "services are moved while they run",
-    "mixed_types": "with live_migration, only some services can move while they run",
+    "mixed_types": "with live_migration or outside_move, only some services are of such a type",
     "outside_move": "a service that is registered with one node, such as a guest, is moved without hacore",
-    "node_edited": "a worker finds that its service is configured on another node, except during a live move",
+    "node_edited": "a worker finds that its service is configured on another node, or has been removed",
     "error_jobs": "an LRM answers the request of a service in state error",
     "batches": "an LRM chooses the jobs of several services after one read, and spawns their workers with one row",
     "lrm_idle": "an LRM without services releases its lock",
@@ -58,7 +58,7 @@ EVENT_BY_FACT = {
     lrm_table.RESUME_DUE: "lrm_dies",
     lrm_table.RESET_NEEDED: "pending_writes",
     lrm_table.KILL_DUE: "time_passes",
-    **dict.fromkeys((service_table.HELD_ELSEWHERE, service_table.FOLLOWED), "outside_move"),
+    **dict.fromkeys((service_table.HELD_ELSEWHERE, service_table.FOLLOWED, service_table.REGISTERED), "outside_move"),
     **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE), "shutdown"),
     **dict.fromkeys(
         (lrm_table.PEERS_KNOWN, lrm_table.PEERS_AGREED, lrm_table.UPKEEP_READY, crm_table.LEASE_REQUESTED),
@@ -481,7 +481,7 @@ DEFAULT_CONFIGS = (
         "outside_move suspect confirmed_off",
         faulty_nodes=1,
         services_running=True,
-        new_rows=("service.started.follow", "service.new.node_off"),
+        new_rows=("service.started.follow", "service.new.node_off", "service.new.lost", "service.recovery.registered"),
     ),
     _config(
         "moved outside",
@@ -489,9 +489,18 @@ DEFAULT_CONFIGS = (
         "outside_move move",
         faulty_nodes=0,
         services_running=True,
-        new_rows=tuple(
-            f"service.{state}.follow" for state in ("request_start_balance", "request_stop", "stopped", "relocate")
+        new_rows=(
+            *(f"service.{state}.follow" for state in ("request_start_balance", "request_stop", "stopped", "relocate")),
+            *(f"service.{state}.registered" for state in ("request_start_balance", "stopped", "relocate")),
         ),
+    ),
+    _config(
+        "removed",
+        "A service is removed during a live move, and added again. The source's LRM may die, and repeat the move.",
+        "node_edited move live_migration lrm_dies",
+        faulty_nodes=1,
+        services_running=True,
+        new_rows=("service.migrate.wrong_node",),
     ),
     _config(
         "edited",

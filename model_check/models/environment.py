@@ -192,17 +192,20 @@ class Environment:
             self.model.add_action("world.service_runs_already", runs_already, {"s": self.dims.service})
 
     def add_outside_moves(self) -> None:
-        """Let services move without hacore, as far as the assumption *Outside moves* allows."""
+        """Let registered services move and start without hacore, as far as the assumption *Outside moves* allows."""
 
         def moves(c: Context, n: Expr, s: Expr) -> None:
             """Move the service and run it on the node, or start it there again."""
-            is_planned = some(self.dims.manager, lambda m: (c.plan_service[m] == s) & (c.plan_destination[m] == n))
-            is_unrelated = (c.node_of[s] != n) & (c.target[s] != n) & ~is_planned
-            c.when((c.holder[s] == n) | (c.holder[s].is_none() & is_unrelated))
+            is_unanswered = (c.published_outcome[s] == "none") & (c.outcome[n, s] == "none")
+            c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
             c.when(every(self.dims.node, lambda k: ~c.pending_write[k, s]))
-            c.holder[s] = n
+            c.holder[s] = ite(c.node_of[s] == n, None, n)
             c.runs[:, s] = lambda k: k == n
             c.startable_by_hand[s] = False
+
+        def has_other_type(c: Context, s: Expr) -> None:
+            c.when(c.startable_by_hand[s], every(self.dims.manager, lambda m: c.plan_service[m] != s))
+            c.registered[s] = False
 
         def is_published(c: Context, n: Expr, s: Expr) -> None:
             """Add the holder to the outcome of a worker that has ended. The search may fail, so it is a step."""
@@ -210,13 +213,15 @@ class Environment:
             c.when(c.published_outcome[s].isin("success", "failed", "down"))
             c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
             c.when(~c.job_pending[n, s])
-            c.holder_published[s] = True
+            c.named_holder[s] = c.holder[s]
             c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
 
         if self.config.has("outside_move"):
             both = {"n": self.dims.node, "s": self.dims.service}
             self.model.add_action("world.service_is_moved_outside", moves, both)
             self.model.add_action("world.holder_is_published", is_published, both)
+        if self.config.has("outside_move") and self.config.has("mixed_types"):
+            self.model.add_action("world.service_is_not_registered", has_other_type, {"s": self.dims.service})
 
     def add_operators(self) -> None:
         node, service = {"n": self.dims.node}, {"s": self.dims.service}

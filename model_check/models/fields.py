@@ -116,7 +116,7 @@ def build_fields(dims: Dimensions, config: ModelConfig, *versions: Mapping[str, 
         *_lrm_fields(dims, states("lrm")),
         *_job_fields(dims, states("worker", "none")),
         *_store_fields(dims, config, states("service"), states("node"), states("disarm")),
-        *_holder_fields(dims),
+        *_holder_fields(dims, config),
         *_manager_fields(dims, config, states("crm"), Enum("plan", ("none", *plans))),
     ]
 
@@ -250,11 +250,13 @@ def _store_fields(dims: Dimensions, config: ModelConfig, service: Type, node_sta
     ]
 
 
-def _holder_fields(dims: Dimensions) -> list[Field]:
-    one, node = (dims.service,), Ref(dims.node, none=True)
+def _holder_fields(dims: Dimensions, config: ModelConfig) -> list[Field]:
+    one, both, node = (dims.service,), (dims.node, dims.service), Ref(dims.node, none=True)
     return [
-        Field("holder", node, one, None, "Where the service was moved without hacore, until its record follows."),
-        Field("holder_published", BOOL, one, False, "The published outcome names the service's holder."),
+        Field("registered", BOOL, one, config.has("outside_move"), "The service is registered with one node."),
+        Field("holder", node, one, None, "The node that has the registration, if the record names another one."),
+        Field("named_holder", node, one, None, "The holder that the published outcome names."),
+        Field("released_early", BOOL, both, False, "The node has released the service without being fenced."),
         Field("followed", BOOL, one, False, "The record notes that the service was moved to its node without hacore."),
     ]
 

@@ -309,7 +309,7 @@ class LrmSemantics:
         c.job_kind[n, :] = lambda t: ite(t == s, lift(kind, c.job_kind[n, t].type), "start")
         c.job_current[n, :] = lambda t: (t == s) if requested else FALSE
         if self.leases.is_enabled:
-            c.kept[n, s] = ~c.holder_published[s] if kind in {"start", "watch"} else FALSE
+            c.kept[n, s] = c.named_holder[s].is_none() if kind in {"start", "watch"} else FALSE
 
     def _choose_batch(self, c: Context, n: Expr) -> None:
         """Choose several jobs after one read. In the proof, ``passed_over`` makes them any subset of the due jobs.
@@ -328,7 +328,7 @@ class LrmSemantics:
             return found
 
         def is_kept(s: Expr) -> Expr:
-            return ite(is_chosen(s), find_kind(s).isin("start", "watch") & ~c.holder_published[s], c.kept[n, s])
+            return ite(is_chosen(s), find_kind(s).isin("start", "watch") & c.named_holder[s].is_none(), c.kept[n, s])
 
         c.when(some(self.dims.service, is_chosen))
         c.job_pending[n, :] = is_chosen

@@ -34,6 +34,15 @@ PLACEMENT_ACTIONS = (
 )
 """Actions that need a node chosen by placement or by a command to move."""
 NODE_OFF_ROWS = tuple(row.id for row in service_table.SERVICE.rows if service_table.NODE_OFF in row.guard.facts())
+_ASSIGNING_ACTIONS = {
+    service_table.ASSIGN_TARGET_NODE,
+    service_table.ASSIGN_FOUND_NODE,
+    service_table.ADOPT_CONFIGURED_NODE,
+}
+UNGUARDED_ARRIVAL_ROWS = tuple(
+    row.id for row in service_table.SERVICE.rows if row.target != "new" and not _ASSIGNING_ACTIONS.isdisjoint(row.do)
+)
+"""Rows that assign a service to a node without waiting for the answer of that node's LRM."""
 
 
 class MasterPlans:
@@ -73,7 +82,6 @@ class MasterPlans:
         def requests_release_again(c: Context, s: Expr) -> Expr:
             return mode(c, s, *RELEASE_MODES) & ~(c.generation[c.node_of[s]] == c.acknowledged[s])
 
-        dims = self.dims
         can_move_live = UNKNOWN if self.config.has("mixed_types") else TRUE
         return {
             service_table.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
@@ -83,7 +91,10 @@ class MasterPlans:
             service_table.WRONG_NODE: answered("wrong_node"),
             service_table.FOUND_DOWN: answered("down"),
             service_table.UNDETERMINED: answered("unknown"),
-            service_table.HELD_ELSEWHERE: lambda c, s: c.holder_published[s],
+            service_table.HELD_ELSEWHERE: lambda c, s: ~c.named_holder[s].is_none(),
+            service_table.REGISTERED: lambda c, s: c.registered[s],
+            service_table.RELEASE_OUTDATED: lambda c, s: UNKNOWN,
+            service_table.ARRIVED: lambda c, s: UNKNOWN,
             service_table.FOLLOWED: lambda c, s: c.followed[s],
             # The model has no search for new services on other nodes, so these facts may have any value.
             service_table.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
@@ -97,7 +108,7 @@ class MasterPlans:
             service_table.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
             service_table.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
             service_table.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
-            service_table.NODE_OFF: lambda c, s: some(dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
+            service_table.NODE_OFF: lambda c, s: some(self.dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
             service_table.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
             MAINTENANCE_REQUESTED: lambda c, s: c.maintenance_requested[c.node_of[s]],
             service_table.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
@@ -166,8 +177,6 @@ class MasterPlans:
             c.documents_unchanged[m] = True
             c.seen_lock_unchanged[m] = True
             self._note_plan(c, m, row, given)
-            if "s" in given and self.config.has("outside_move"):
-                _avoid_unknown_holder(c, row, given["s"], given.get("d"))
 
         return decide
 
@@ -242,20 +251,27 @@ class MasterPlans:
             c.node_of[s] = node
 
     def _write_holder(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
-        if (node := _assigned_node(c, row, s, c.plan_destination[m])) is not None:
-            c.holder[s] = ite(c.holder[s] == node, None, c.holder[s])
+        old, node = c.node_of[s], _assigned_node(c, row, s, c.plan_destination[m])
+        if node is not None:
+            holder = c.holder[s]
+            if row.state == "new":  # a registered service runs only where it is registered
+                holder = ite(c.registered[s] & (c.runs[old, s] | c.pending_write[old, s]), old, holder)
+                c.startable_by_hand[s] = False
+            c.holder[s] = ite(holder == node, None, holder)
+        if service_table.RECORD_RELEASE in row.do and row.state not in {"fence", "recovery"}:
+            c.released_early[old, s] = c.registered[s]
         if service_table.ASSIGN_HOLDER in row.do:
             c.followed[s] = True
             # The master forgets the holder's power-off now, and any other CRM before it becomes master.
-            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (c.holder[s] != n)
-        elif row.target != row.state:
+            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (c.named_holder[s] != n)
+        elif row.target != row.state or node is not None:
             c.followed[s] = False
 
     def _renew_request_id(self, c: Context, s: Expr) -> None:
         """Give the record a new request id: earlier jobs, workers and outcomes are no longer current."""
         c.published_outcome[s] = "none"
         if self.config.has("outside_move"):
-            c.holder_published[s] = False
+            c.named_holder[s] = None
         c.worker_current[:, s] = False
         c.outcome[:, s] = "none"
         c.job_current[:, s] = False
@@ -272,17 +288,10 @@ def _assigned_node(c: Context, row: Row, s: Expr, destination: Expr | None) -> E
     if service_table.ASSIGN_TARGET_NODE in row.do:
         return ite(c.target[s].is_none(), c.node_of[s], c.target[s])
     if service_table.ASSIGN_HOLDER in row.do:
-        return ite(c.holder_published[s], c.holder[s], c.node_of[s])
+        return ite(c.named_holder[s].is_none(), c.node_of[s], c.named_holder[s])
     if service_table.ASSIGN_FOUND_NODE in row.do or service_table.ADOPT_CONFIGURED_NODE in row.do:
         return destination
     return None
-
-
-def _avoid_unknown_holder(c: Context, row: Row, s: Expr, destination: Expr | None) -> None:
-    """Assume that no service is assigned to its holder by chance, unless it becomes new: see *Outside moves*."""
-    node = _assigned_node(c, row, s, destination)
-    if node is not None and row.target != "new":
-        c.when(c.holder_published[s] | (c.holder[s] != node))
 
 
 def relies_on_lock(c: Context, m: Expr, n: Expr) -> Expr:

@@ -48,7 +48,8 @@ def single_owner(c: Context, dims: Dimensions) -> Expr:
 def no_late_write(c: Context, dims: Dimensions) -> Expr:
     def is_bound_to(n: Expr, s: Expr) -> Expr:
         is_free = c.state[s].isin("recovery", "stopped", "request_start")
-        return (c.node_of[s] == n) & ~is_free & every(dims.node, lambda k: (k == n) | ~c.runs[k, s])
+        is_kept = ((c.node_of[s] == n) & ~is_free) | (c.holder[s] == n)
+        return is_kept & every(dims.node, lambda k: (k == n) | ~c.runs[k, s])
 
     return every(dims.node, lambda n: every(dims.service, lambda s: implies(c.pending_write[n, s], is_bound_to(n, s))))
 

@@ -17,11 +17,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from hacore.core.protocol.table import Table
+from hacore.core.protocol.tables.service_table import REGISTERED
 from model_check.language.model import Action, Context, Enum, Expr, Field, Model, Update, lift
 from model_check.models import build_cluster_model
 from model_check.models.configs import DEFAULT_CONFIGS as ORDINARY
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import Dimensions
+from model_check.models.master_plans import UNGUARDED_ARRIVAL_ROWS
 
 OLD, NEW = "old", "new"
 VERSION = Enum("version", (OLD, NEW))
@@ -58,6 +60,22 @@ def extra_actions(model: Model, *others: Model) -> list[Action]:
     """Return the actions of one model that none of the others has."""
     known = {action.identity for other in others for action in other.actions}
     return [action for action in model.actions if action.identity not in known]
+
+
+def exclude_known_faults(model: Model, old: Mapping[str, Table]) -> None:
+    """Take the double runs of guests out of the model of version 0.2.0. They remain possible while it is master.
+
+    That version decides about registered services as about all others, and gives up a live move that was refused.
+    """
+    if REGISTERED in old["service"].facts:
+        return
+
+    def restrict(action: Action) -> Action:
+        if action.name.removeprefix("crm.master.choose_changes ") not in UNGUARDED_ARRIVAL_ROWS:
+            return action
+        return replace(action, guards=(*action.guards, ~model.state().registered[_param(action, "s")]))
+
+    model.actions = [restrict(action) for action in model.actions if "service.migrate.wrong_node" not in action.name]
 
 
 def _restrict_to_version(model: Model, action: Action, version: str) -> Action:

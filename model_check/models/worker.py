@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from hacore.core.protocol.table import Action
 from hacore.core.protocol.tables import worker_table as protocol
-from model_check.language.model import FALSE, TRUE, Context, Expr, ite
+from model_check.language.model import FALSE, TRUE, Context, Expr, ite, some
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import OUTCOMES, Dimensions
 from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, unknown_if
@@ -26,9 +26,6 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
 
     may_break = TRUE if config.has("service_breaks") else FALSE
     may_be_locked = TRUE if config.has("service_locked") else FALSE
-
-    def is_assigned(c: Context, n: Expr, s: Expr) -> ThreeValued:
-        return ThreeValued(TRUE, c.worker_job[n, s] == "migrate" if config.has("node_edited") else TRUE)
 
     def has_data(c: Context, n: Expr, s: Expr) -> ThreeValued:
         return unknown_if(may_be_locked & c.worker_job[n, s].isin(*MOVE_JOBS))
@@ -46,7 +43,7 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
         state_field="worker",
         params={"n": dims.node, "s": dims.service},
         facts={
-            protocol.ASSIGNED_HERE: is_assigned,
+            protocol.ASSIGNED_HERE: lambda c, n, s: UNKNOWN if config.has("node_edited") else TRUE,
             protocol.IN_ERROR: kind("skip"),
             protocol.WANT_RUNNING: kind("start"),
             protocol.WANT_STOPPED: kind("stop", "halt"),
@@ -72,15 +69,18 @@ def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
             protocol.PINNED: has_data,
             protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
         },
-        effects=build_effects(config),
+        effects=build_effects(dims, config),
         on_enter=end_worker,
     )
 
 
-def build_effects(config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
+def build_effects(dims: Dimensions, config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
     def start(c: Context, n: Expr, s: Expr) -> None:
-        is_refused = ~c.holder[s].is_none() & (c.holder[s] != n) if config.has("outside_move") else FALSE
-        c.runs[n, s] = c.runs[n, s] | ~is_refused
+        def refuses(k: Expr) -> Expr:
+            is_holder: Expr = (c.holder[s] == k) & (k != n)
+            return is_holder & ~c.released_early[k, s]
+
+        c.runs[n, s] = c.runs[n, s] | ~(some(dims.node, refuses) if config.has("outside_move") else FALSE)
 
     def stop(c: Context, n: Expr, s: Expr) -> None:
         c.runs[n, s] = False

@@ -54,7 +54,11 @@ REQUIRED_KILLS = (
     # A service that was moved without hacore is new on its holder, and leaves it unguarded only after a power-off.
     RequiredKill("service.new.node_off: without NODE_OFF", "SingleOwner", "followed"),
     RequiredKill("service.started.follow: leads to fence", "SingleOwner", "followed"),
-    RequiredKill("service.relocate.follow: left out", "NodeGuarded", "moved outside"),
+    # Any node may have it unnoticed, so it is new on each node that hacore chooses.
+    RequiredKill("service.recovery.registered: left out", "NodeGuarded", "followed"),
+    RequiredKill("service.relocate.registered: left out", "NodeGuarded", "moved outside"),
+    RequiredKill("service.stopped.registered: left out", "OnePlace", "moved outside"),
+    RequiredKill("service.new.lost: without REGISTERED", "OnePlace", "new, suspect"),
     # Services that are frozen or in error are left alone.
     RequiredKill("worker.begin.error: left out", "ErrorUntouched", "one in error"),
     RequiredKill("lrm.active.stop: without SHUTDOWN_REQUESTED", "FrozenUntouched", "one restart"),
@@ -62,6 +66,7 @@ REQUIRED_KILLS = (
     RequiredKill("service.relocate.done: without SUCCEEDED", "OnePlace", "move"),
     RequiredKill("service.migrate.done: without SUCCEEDED", "OnePlace", "live"),
     RequiredKill("service.request_stop.done: without SUCCEEDED", "OnePlace", "live"),
+    RequiredKill("service.migrate.wrong_node: left out", "OnePlace", "removed"),
     RequiredKill("service.migrate.lost: does not KEEP_TARGET", "OnePlace", "live, lost"),
     RequiredKill("worker.begin.wrong_node: leads to success", "OnePlace", "edited"),
     RequiredKill("worker.begin.start: without WANT_RUNNING", "OnePlace", "move"),

@@ -12,7 +12,7 @@ from model_check.models import build_cluster_model
 from model_check.models.configs import ANY_POLICY, EVENTS, ModelConfig
 from model_check.models.fields import Dimensions
 from model_check.models.properties import SAFETY_PROPERTIES
-from model_check.models.rolling_upgrade import extra_actions
+from model_check.models.rolling_upgrade import exclude_known_faults, extra_actions
 from model_check.proof.induction import Prover
 from model_check.proof.invariants import INVARIANTS
 
@@ -66,9 +66,10 @@ ASSUMPTIONS = (
     ),
     Assumption(
         "Outside moves",
-        "A service that is moved without hacore leaves nothing behind, and other nodes refuse to start it. Until its "
-        "record follows, it is not moved again, and hacore does not choose that node by chance. Meanwhile it is "
-        "exempt from FenceBeforeRecover, NodeGuarded and OnePlace.",
+        "A registered service, such as a guest, runs only on the node that has its registration, and a move leaves "
+        "nothing behind. Without hacore, it may be moved to and started on any node but two: one from which it was "
+        "recovered and whose release still counts, and its record's node, unless hacore has just chosen that. Until "
+        "its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and OnePlace.",
     ),
     Assumption(
         "Daemons",
@@ -110,6 +111,7 @@ def make_prover(
     if old:
         versions = (new, old())
         alone, ours, proved = proved, *(build_model(version, versions) for version in versions)
+        exclude_known_faults(proved, versions[1])
         proved.actions = [*extra_actions(proved, alone), *extra_actions(ours, proved, alone)]
     invariants = {prop.name: prop.formula(proved.state(), dims) for prop in (*SAFETY_PROPERTIES, *INVARIANTS)}
     if prefixes:

@@ -414,6 +414,7 @@ SERVICE_SUBSTITUTIONS = (
             "service.new.wait": (),
             "service.new.node_off": (),
             **{row.id: () for row in service_table.SERVICE.rows if service_table.ASSIGN_HOLDER in row.do},
+            **{row.id: () for row in SERVICE.rows if service_table.REGISTERED in row.guard.facts()},
         },
         states={"service": (State("new", "Just configured.", "request_start"),)},
     ),
@@ -519,6 +520,7 @@ SERVICE_SUBSTITUTIONS = (
         "If the source of a live move is lost, the service is recovered on any node, though it may run on its target.",
         {
             "service.migrate.lost": SERVICE.copy_row("service.migrate.lost", do=()),
+            "service.migrate.wrong_node": SERVICE.copy_row("service.migrate.wrong_node", target="error", do=()),
             "service.fence.moved_live": (),
         },
     ),

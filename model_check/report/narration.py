@@ -63,6 +63,7 @@ EVENTS = {
     "world.lrm_dies": "The LRM of node {n} is killed; its services keep running",
     "world.write_arrives": "The pending write of service {s} on node {n} reaches the storage",
     "world.service_is_moved_outside": "Service {s} is moved to node {n} without hacore, and runs there",
+    "world.service_is_not_registered": "Service {s} is of a type that is registered with no node",
     "world.holder_is_published": "The LRM of node {n} reports that another node has service {s}",
     "world.spawn_fails": "The LRM of node {n} cannot spawn the worker for service {s}, and abandons its round",
     "world.lrm_starts": "The LRM of node {n} starts again",

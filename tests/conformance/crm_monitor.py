@@ -269,9 +269,8 @@ class CrmMonitor(Monitor):
         """Compare the stored documents with the result of the model's writes, one per plan."""
         new_records, plans = step.payload
         state = step.state.change(new_records)
-        real = {
-            name: it for name, it in after.values.items() if name not in {"requested_state", "maintenance_requested"}
-        }
+        inputs = {"requested_state", "maintenance_requested", "registered"}
+        real = {name: it for name, it in after.values.items() if name not in inputs}
         for plan in plans:
             action, state = self.formulas.actions[f"crm.master.write {plan['plan'][self.m,]}"], state.change(plan)
             changes = self.compare([action], state, self.binding, {})

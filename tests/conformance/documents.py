@@ -63,8 +63,8 @@ class DocumentMapper:
             "target": {(s,): record.target or None for s, record in records},
             "acknowledged": {(s,): record.generation for s, record in records},
             "published_outcome": {(s,): lrms[it.node].results.get(it.request_id, "none") for s, it in records},
-            "holder": {(s,): lrms[it.node].holders.get(it.request_id) for s, it in records},
-            "holder_published": {(s,): it.request_id in lrms[it.node].holders for s, it in records},
+            "named_holder": {(s,): lrms[it.node].holders.get(it.request_id) for s, it in records},
+            "registered": {(s,): s.startswith("guest:") for s in {*status.services, *resources_of(snapshot)}},
             "followed": {(s,): record.followed for s, record in records},
             "requested_state": {(s,): resource.state for s, resource in resources_of(snapshot).items()},
         }

@@ -85,12 +85,14 @@ OPEN_FACTS = {
         lrm.POLICY_FREEZE lrm.POLICY_MIGRATE crm.RESTART_REQUESTED crm.SHUTDOWN_REQUESTED worker.RESTART_DUE
         service.REBALANCE service.STOP_REQUESTED service.MIGRATE_REQUESTED service.RELOCATE_REQUESTED
         service.LIVE_MIGRATABLE service.FENCE_IF_STUCK service.CONFIGURED_ELSEWHERE service.CHANGE_HELD_BACK
-        service.STOP_CHOSEN node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND""",
+        service.STOP_CHOSEN node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND worker.ASSIGNED_HERE""",
     "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
         worker.UNFLUSHED service.CLEANUP_FAILED""",
     "The note only prevents a repetition.": "service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED",
+    "Neither the reason for the state new nor the end of a release matters for safety.": """
+        service.ARRIVED service.RELEASE_OUTDATED""",
     "The proof assumes that a new service runs on no other node.": "service.RUNS_NOWHERE_ELSE service.FOUND_ELSEWHERE",
 }
 """By reason: the facts to which the model gives any value, so that no value of theirs is a disagreement."""
@@ -113,7 +115,8 @@ UNCOMPARED_FIELDS = {
     "The field is an input, which the model's environment may change at any time.": """
         requested_exit maintenance_requested requested_state joined requester passed_over""",
     "Each formula gets the real durations of its node instead.": "other_timing other_lifetime late_other_lifetime",
-    "No daemon can observe the field.": "pending_write stray_start startable_by_hand stale_write",
+    "No daemon can observe the field.": "pending_write stray_start startable_by_hand stale_write holder",
+    "Only weakened rows, or the environment, set the field.": "released_early registered",
 }
 """By reason: the fields for which no write of the model is compared with a real value."""
 

@@ -225,8 +225,8 @@ class LrmMonitor(Monitor):
         if effect in LOCK_REQUESTS:
             real |= place((self.n,), lock_expiry=step.state.now_s + lock["lifetime_s"])
             real["listed"] = {(self.n, m): is_listed(m, lock.get("peers")) for m in self.run.sim.nodes}
-        if effect == protocol.PUBLISH:  # in the model, the environment adds these to an outcome
-            del real["holder"], real["holder_published"]
+        if effect == protocol.PUBLISH:  # in the model, the environment adds it to an outcome
+            del real["named_holder"]
         self.compare([self.formulas.actions[step.row.id]], step.state, self.binding, real)
         if effect in LATE_ARRIVALS and step is not self.step:
             key = lrm_key(self.n) if effect == protocol.PUBLISH else self.lock_key

@@ -275,6 +275,20 @@ def follow_to_lost_node(cluster: ComparedCluster) -> None:
     cluster.await_event("service_recovered")
 
 
+def recover_stopped_guest(cluster: ComparedCluster) -> None:
+    """The first node that is chosen fails before it guards the guest. Then the fenced node returns."""
+    sim = cluster.sim
+    cluster.operator.request(SID, "stopped")
+    cluster.await_state("stopped")
+    sim.power_off("n1", "power")
+    cluster.await_state("new")
+    sim.power_off(cluster.operator.status["services"][SID]["node"], "power")
+    cluster.await_state("stopped")
+    sim.boot("n1")
+    cluster.wait_until(30, lambda: "released_by" not in cluster.operator.status["services"][SID])
+    assert {"service.new.lost", "service.stopped.end_releases"} <= cluster.comparison.rows
+
+
 SCENARIOS = (
     cut_off_node,
     extend_lease,
@@ -301,4 +315,5 @@ SCENARIOS = (
     await_expiry_report,
     outlast_grace_period,
     follow_to_lost_node,
+    recover_stopped_guest,
 )

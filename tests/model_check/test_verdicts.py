@@ -23,7 +23,8 @@ from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Verdict
 from tests.model_check.changed_tables import change_row
 
-SERVICE = TABLES["service"]
+SERVICE, WORKER = TABLES["service"], TABLES["worker"]
+LEFT_OUT = "worker.begin.arrived"
 
 
 def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
@@ -35,10 +36,10 @@ def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
 @pytest.mark.parametrize(
     ("tables", "named"),
     [
-        (change_row("service.migrate.wrong_node", do=()), "service.migrate.wrong_node"),
+        (change_row(LEFT_OUT, target="stuck"), LEFT_OUT),
         (change_row("service.fence.fenced", guard=FENCED | SERVICES_MAY_HAVE_MOVED), "service.fence.fenced"),
-        ({**TABLES, "service": SERVICE.replace_rows({"service.migrate.done": ()})}, "service.migrate.wrong_node"),
-        ({**TABLES, "service": SERVICE.replace_rows({"service.migrate.wrong_node": ()})}, "service.migrate.wrong_node"),
+        ({**TABLES, "worker": WORKER.replace_rows({"worker.begin.error": ()})}, LEFT_OUT),
+        ({**TABLES, "worker": WORKER.replace_rows({LEFT_OUT: ()})}, LEFT_OUT),
     ],
 )
 def test_change_outside_the_model_is_not_proved(tables: Mapping[str, Table], named: str) -> None:
@@ -51,7 +52,7 @@ def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
     narrowed = change_row("service.new.balance", guard=SERVICE.by_id["service.new.balance"].guard & ~MOVE_PAUSED)
     for tables in (
         TABLES,
-        change_row("service.migrate.wrong_node", why="new"),
+        change_row(LEFT_OUT, why="new"),
         load_tables(write_tables(narrowed, tmp_path)),
     ):
         assert check_unmodelled_rows(tables).problem == ""
@@ -59,10 +60,10 @@ def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_command_claims_no_proof_of_a_row_outside_the_model(tmp_path: Path) -> None:
-    path = write_tables(change_row("service.migrate.wrong_node", do=()), tmp_path)
+    path = write_tables(change_row(LEFT_OUT, target="stuck"), tmp_path)
     answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "-q", "--only", "prove", "--tables", str(path)])
     assert answer.exit_code == 4, answer.output
-    assert "service.migrate.wrong_node" in answer.output
+    assert LEFT_OUT in answer.output
     assert "Proved" not in answer.output
 
 

@@ -21,7 +21,7 @@ NOT_MODELLED = {
     *("RECORD_RUNNING", "RECORD_STOP_TRIED", "REPORT_BLOCKED", "ADOPT_CONFIGURED_NODES"),
     *("RECORD_ARRIVAL", "RECORD_FAILED_CYCLE", "REPORT_FOUND_ELSEWHERE", "REPORT_COPY"),
     *("RECORD_FAILED_MOVE", "RECORD_FAILED_STOP", "ABORT_OPERATION", "REMOVE_LOCK", "SEND_DATA", "FLUSH_WRITES"),
-    "REPORT_FAILURE",
+    *("REPORT_FAILURE", "END_RELEASES"),
     "LIST_PEERS",  # in the model, each lock request may list any nodes
 }
 """Actions without an effect on the model's state."""

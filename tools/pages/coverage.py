@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
+from hacore.core.protocol.tables.service_table import REGISTERED, SERVICE
 from hacore.node.trace.format import ROUTINE_ROWS
 from hacore_lab.local.demo import Demo
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
@@ -165,6 +166,10 @@ UNSEEN_REASONS = {
     "replica.": "The table runs beside the daemons, and is not traced. Tests run it in simulations and on real stores.",
     "takeover.": "The table runs only in a pair, and is not traced. Tests run it in simulations of pairs.",
     "service.new.node_off": NO_HOLDER_REASON,
+    **dict.fromkeys(
+        (row.id for row in SERVICE.rows if REGISTERED in row.guard.facts()),
+        "These runs have no guests of Proxmox VE. Tests move simulated ones, also among faults.",
+    ),
 }
 """Why rows do not occur in runs, by the prefix of their ids."""
 CHANCE_REASON = "Two things would have to happen at the same moment, which did not occur in these runs."

@@ -310,6 +310,11 @@ class NodeDuties:
         sids = [sid for sid in self.possibly_running if self.status.services[sid].state not in NOT_RUNNING_STATES]
         return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sids if sid not in stopped)
 
+    def list_stopped_jobs(self) -> tuple[Job, ...]:
+        """Jobs for the services of this node that should not run."""
+        sids = [sid for sid, record in self.local_records if record.state in NOT_RUNNING_STATES]
+        return tuple(self._make_stop_job(Purpose.KILL, sid) for sid in sids)
+
     def _make_stop_job(self, purpose: Purpose, sid: str, state: str = "request_stop") -> Job:
         resource = self.resource_or_default(sid)
         return Job(

@@ -281,7 +281,8 @@ class FinalKill:
         if self.reset_reasons:
             return
         known = order.duties.list_reset_reasons(order.stopped)
-        self.reset_reasons = yield from ask(FindResetReasons(jobs, order.deadline_s, known))
+        stopped = order.duties.list_stopped_jobs()
+        self.reset_reasons = yield from ask(FindResetReasons(jobs, order.deadline_s, known, stopped))
         if self.reset_reasons:  # at once, because the kill may last until the reset
             about = _describe_kill(order, jobs) | {"reasons": list(self.reset_reasons)}
             yield from ask(EmitEvent("reset_needed", about))

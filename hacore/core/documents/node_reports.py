@@ -273,7 +273,7 @@ def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord]
     reports, written = load_reports_of(snapshot), dynamic_stats_of(snapshot).nodes
     expected = {node: set[str]() for node in nodes if node in reports and node not in written}
     for sid, record in records.items():
-        is_arriving = record.state in {"new", "started"} and record.released_by and not record.failed_cycles
+        is_arriving = record.state in {"new", "started"} and record.has_moved and not record.failed_cycles
         if record.node in expected and (is_active(record) or is_arriving):
             expected[record.node].add(sid)
     return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())

@@ -328,11 +328,13 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     blocked_reported: bool = False
     """It was reported why the service is not started: in recovery no node was found, in new it runs elsewhere."""
     arrived: bool = False
-    """In new: a live move has brought the service to its node, so it runs on no other one."""
+    """In new: the service has come from another node, so the nodes need not search for it."""
     stop_tried: bool = False
     """In error: the service was disabled, and could not be stopped."""
+    has_moved: bool = False
+    """The service has changed its node since it last ran."""
     released_by: list[str] = []
-    """The nodes that have released the service since it last ran, or were fenced while they had it."""
+    """The nodes from which the service was recovered since it last ran. Its registration may be taken from them."""
     recovered: bool = False
     """See the worker's fact RECOVERED."""
     followed: bool = False

@@ -53,6 +53,7 @@ def collect_named_facts(snapshot: Snapshot, describe: Describer) -> tuple[dict[s
             is_proposed=entry is not None and bool(entry.proposal_id) and entry.proposed_config == config,
             needs_search=not current.includes(wanted),
             replicas=current.replicas,
+            is_registered=wanted.is_registered,
         )
 
     facts = {sid: collect(sid) for sid in sorted({*resources, *status_summary_of(snapshot).services})}

@@ -41,9 +41,9 @@ def find_holder(node: str, owner: str, released_by: Collection[str], read_status
     """Return the ``owner`` if the service may run there, so that ``node`` must not take it; else "".
 
     The owner is the node with which the service is registered outside hacore, as a guest of Proxmox VE is.
-    ``released_by`` are the nodes on which hacore has ended the service. It may have been started again by hand, which
-    only a node that is online can show: ``read_status`` returns None for any other. That a node is offline releases
-    nothing, because its guests keep running.
+    ``released_by`` are the nodes from which hacore has recovered the service. It may have been started again by hand,
+    which only a node that is online can show: ``read_status`` returns None for any other. That a node is offline
+    releases nothing, because its guests keep running.
     """
     if owner in {"", node}:
         return ""

@@ -137,9 +137,11 @@ class ServiceStep:
         return self._reports
 
     @property
-    def depends_on_reports(self) -> bool:
-        """Whether the step depended on what other nodes report."""
-        return self._reports is not None
+    def depends_on_other_nodes(self) -> bool:
+        """Whether the step depended on what other nodes report, or on the return of one that has released it."""
+        return self._reports is not None or bool(
+            self.old.released_by and self.round_state.facts[self.sid].is_registered
+        )
 
     def runs_nowhere_else(self) -> bool:
         return self.old.arrived or set(self.reports.values()) <= {"absent"}
@@ -180,6 +182,9 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
     table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.condition.lrm.holders,
+    table.REGISTERED: lambda case: case.round_state.facts[case.sid].is_registered,
+    table.RELEASE_OUTDATED: lambda case: not case.round_state.observations.online.isdisjoint(case.old.released_by),
+    table.ARRIVED: lambda case: case.old.arrived,
     table.FOLLOWED: lambda case: case.old.followed,
     table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
@@ -237,11 +242,19 @@ def _take_command(case: ServiceStep) -> None:
 
 
 def _move_to(case: ServiceStep, node: str) -> None:
-    case.new.node = node
-    case.new.released_by = sorted({*case.old.released_by, case.old.node} - {node})
+    case.new.node, case.new.has_moved = node, True
+    case.new.released_by = [other for other in case.old.released_by if other != node]
     if case.old.state in {"fence", "recovery"}:
         case.new.recovered = True
     case.round_state.configure(case.sid, node=node)
+
+
+def _record_release(case: ServiceStep) -> None:
+    case.new.released_by = sorted({*case.new.released_by, case.old.node} - {case.new.node})
+
+
+def _end_releases(case: ServiceStep) -> None:
+    case.new.released_by = sorted({*case.old.released_by} - case.round_state.observations.online)
 
 
 def _assign_holder(case: ServiceStep) -> None:
@@ -263,7 +276,7 @@ def _clear_failures(case: ServiceStep) -> None:
 
 
 def _record_running(case: ServiceStep) -> None:
-    case.new.running, case.new.released_by = True, []
+    case.new.running, case.new.has_moved, case.new.released_by = True, False, []
     _clear_failures(case)
 
 
@@ -343,6 +356,8 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
         "already_running", sid=case.sid, node=case.old.node, elsewhere=" ".join(case.find_elsewhere())
     ),
     table.RECORD_ARRIVAL: lambda case: setattr(case.new, "arrived", True),
+    table.RECORD_RELEASE: _record_release,
+    table.END_RELEASES: _end_releases,
     table.RECORD_BLOCKED: lambda case: setattr(case.new, "blocked_reported", True),
     table.RECORD_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", True),
     table.CLEAR_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", False),
@@ -365,7 +380,7 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     match = compiled.find(old.state, case)
     row = match.row
     if row.target == old.state and not row.do:
-        if not (case.verb or case.depends_on_reports or case.may_fence or case.is_move_paused()):
+        if not (case.verb or case.depends_on_other_nodes or case.may_fence or case.is_move_paused()):
             round_state.add_skipped_step(sid, case.version_of)
         return row
     round_state.add_decision(match, sid)
@@ -405,6 +420,7 @@ def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, chang
             is_move_held=is_move_held,
             is_cold_move=(old.state, row.target) == ("stopped", "migrate"),
             maintenance_node=old.maintenance_node,
+            has_moved=old.has_moved,
             released_by=old.released_by,
             recovered=old.recovered,
         )

@@ -309,8 +309,8 @@ class Claiming(ServiceDriver):
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Make that record. Called before each start, and for a service that was found running.
 
-        ``released_by`` are the nodes on which hacore has ended the service. Raises :class:`ServiceError` if the record
-        names any other node.
+        ``released_by`` are the nodes from which hacore has recovered the service. Raises :class:`ServiceError` if the
+        record names any other node.
         """
 
 
@@ -320,9 +320,11 @@ class NodeTies(NamedTuple):
     holder: str = ""
     """The other node with which the service is registered, and on which it may run."""
     has_local_data: bool = False
-    """Whether its data is on this node only, so that even the stopped service needs :meth:`Migratable.migrate`."""
+    """Whether its data or registration is here, so that even the stopped service needs :meth:`Migratable.migrate`."""
     obstacle: str = ""
     """Why that data cannot be moved: a line for operators."""
+    is_left_behind: bool = False
+    """Whether it is registered with a node that has released it, and :meth:`Claiming.claim` would lose no data."""
 
 
 class Registered(ServiceDriver):
@@ -331,6 +333,11 @@ class Registered(ServiceDriver):
     @abstractmethod
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
         """Return its ties. None of the nodes in ``released_by`` holds it, unless it was started there again."""
+
+
+def is_registered(driver: type[ServiceDriver]) -> bool:
+    """Whether a service of this type starts only on the node with which it is registered, as a guest does."""
+    return issubclass(driver, Registered) and issubclass(driver, Claiming)
 
 
 class Replicated(ServiceDriver):

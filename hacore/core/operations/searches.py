@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from hacore.core.evidence.verdicts import YES, Context, judge
-from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, possible_configs
+from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, is_registered, possible_configs
 from hacore.core.operations.host import ServiceHost, StartRecords
 from hacore.core.operations.service import Service, collect, list_probed_names
 from hacore.core.operations.write_barrier import pass_full_barrier
@@ -69,8 +69,29 @@ def _is_found(host: ServiceHost, sid: str, config: Config, holds: Sequence[str] 
 
 
 def shows_copy(driver: ServiceDriver, part: Part) -> bool:
-    """Whether the driver's cheap observations show the service itself."""
+    """Whether the driver's cheap observations show a second copy.
+
+    A registered service has none: it runs only where it is registered, or is migrating to.
+    """
+    return not is_registered(type(driver)) and _is_seen(driver, part)
+
+
+def _is_seen(driver: ServiceDriver, part: Part) -> bool:
     return judge(part.sid, collect(part, driver.glance)).is_present
+
+
+def explain_outside_starts(host: ServiceHost, stopped: Iterable[Job]) -> list[str]:
+    """Return a reason for a reset for each registered service that runs here, although it should be stopped.
+
+    The fencing of this node releases such a service, so it must not outlast the node's lock.
+    """
+    reasons = []
+    for job in stopped:
+        with suppress(ServiceError):  # a group has no driver, and no registered member
+            driver = host.get_driver(job.sid)
+            if is_registered(type(driver)) and _is_seen(driver, Part(job.sid, job.config)):
+                reasons.append(f"{job.sid} was started without hacore")
+    return reasons
 
 
 class CopySearch:

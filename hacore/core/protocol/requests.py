@@ -480,12 +480,14 @@ class FindResetReasons(Request[tuple[str, ...]]):
     at ``until_s`` at the latest, and includes the LRM's own reasons, ``known``.
 
     The kill destroys the evidence, so the host records the reasons before it answers, and repeats them to every LRM
-    until the node is reset. Without jobs, the host examines nothing and answers at once.
+    until the node is reset. Without any jobs, the host examines nothing and answers at once.
     """
 
     jobs: tuple[Job, ...]
     until_s: float
     known: tuple[str, ...] = ()
+    stopped: tuple[Job, ...] = ()
+    """The node's services that should not run. A registered one that runs all the same is a reason, too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -665,6 +667,8 @@ class ServiceDescription(NamedTuple):
     """False if the driver is missing or has failed, so that the service may use anything."""
     replicas: tuple[str, ...] = ()
     """The uses that have a replica on each of two nodes. These names are not secret."""
+    is_registered: bool = False
+    """See the service table's fact REGISTERED."""
 
     def includes(self, other: ServiceDescription) -> bool:
         """Whether the other configuration manages no instance that this one does not."""
@@ -692,6 +696,7 @@ class ServiceFacts(NamedTuple):
     """Whether the wanted configuration manages an instance that the admitted one does not."""
     replicas: tuple[str, ...] = ()
     """The replicated data of the admitted configuration."""
+    is_registered: bool = False
 
     @property
     def held_uses(self) -> tuple[int, ...]:

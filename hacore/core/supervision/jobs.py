@@ -15,6 +15,7 @@ from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Report
 from hacore.core.evidence.side_effects import list_unexplained
 from hacore.core.operations.driver import (
+    Claiming,
     Config,
     Lockable,
     Migratable,
@@ -86,10 +87,18 @@ class JobOperations:
         return replace(outcome, health=self._supervision.report(self._sid), detection_s=detection_s)
 
     def add_holder(self, outcome: Outcome) -> Outcome:
-        """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`."""
+        """Return the worker's outcome with its :attr:`Outcome.holder`. Raises :class:`ServiceError`.
+
+        A stopped service that was recovered is claimed now: the fenced node may return, and start what is left there.
+        """
         if outcome.code not in {"success", "failed", "down"} or self._host.started.has(self._sid):
             return outcome
-        holder = next((it.holder for it in self._read_registrations() if it.holder), "")
+        registrations = self._read_registrations()
+        if self._job.state in {"request_stop", "stopped"} and any(it.is_left_behind for it in registrations):
+            for driver, part in self._open(self._job.config).select(Claiming):
+                with suppress(ServiceError):  # the next check tries again
+                    driver.claim(*part, self._job.released_by)
+        holder = next((it.holder for it in registrations if it.holder not in {"", self._job.target}), "")
         # The master assigns the service to its holder, so that is a way off this node, too.
         return replace(outcome, holder=holder) if holder and self.flush() else outcome
 

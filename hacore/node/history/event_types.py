@@ -79,7 +79,9 @@ EVENTS = {
     ),
     "service_removed": EventType("A service is no longer managed.", "sid reason"),
     "service_state": EventType("The master changed the state of a service.", "sid node from to target timeout"),
-    "service_recovered": EventType("A service moves from its fenced node to another.", "sid node target", NOTICE),
+    "service_recovered": EventType(
+        "A service moves from its fenced or lost node to another.", "sid node target", NOTICE
+    ),
     "service_followed": EventType(
         "A guest was moved without hacore, and is assigned to the node that has it.", "sid node target", WARNING
     ),

@@ -17,6 +17,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import Config, ServiceError
+from hacore.core.operations.searches import explain_outside_starts
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.linux import procfs
@@ -89,6 +90,8 @@ class ServiceKiller:
         """See :class:`FindResetReasons`."""
         if not self._reset.reasons:
             reasons = (*request.known, *self._examine(request.jobs, request.until_s))
+            if not reasons:
+                reasons = (*explain_outside_starts(LocalHost(self._workers.home, self._workers.node), request.stopped),)
             if reasons:
                 self._reset.write(reasons)
         return tuple(dict.fromkeys((*self._reset.reasons, *request.known)))

@@ -116,7 +116,7 @@ DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (
 FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
     "CollectOutcomes": {"answer": Outcome},
     "FindCopies": {"jobs": Job, "own": Job, "answer": Outcome},
-    "FindResetReasons": {"jobs": Job},
+    "FindResetReasons": {"jobs": Job, "stopped": Job},
     "FindServices": {"jobs": Job, "answer": Outcome},
     "KillServices": {"jobs": Job},
     "Spawn": {"job": Job},

@@ -23,8 +23,8 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Request, RowFired, Transact
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
+from hacore_lab.sim.faults.guest_faults import GuestFaults
 from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker
-from hacore_lab.sim.faults.workload import Workload
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
@@ -205,7 +205,7 @@ def _is_master_write(request: Transact) -> bool:
     return any(key == STATUS or key.startswith(agent_lock_key("")) for key in request.writes)
 
 
-class FaultInjector(Workload):
+class FaultInjector(GuestFaults):
     """Injects random faults of randomly selected kinds, all determined by the simulator's seed."""
 
     def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
@@ -266,6 +266,7 @@ class FaultInjector(Workload):
         self.sim.before_request = lambda _, __: None
         self.sim.slow_call_probability = self.writer_pause_s = 0.0
         self._pair = None
+        self.row_hooks.clear()
 
     def _schedule_next(self) -> None:
         self._fault_count += 1
@@ -294,6 +295,9 @@ class FaultInjector(Workload):
         if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
             self.sim.pause(root, self.writer_pause_s)
             self.writer_pause_s = 0.0
+        if type(request) is RowFired and self.row_hooks:
+            for row in sorted(self.row_hooks.keys() & {request.row, *(it.row for it in request.decisions)}):
+                self.row_hooks.pop(row)(process)
         if type(request) is RowFired and "pair" in self.active_kinds:
             self._follow_row(request.row, root.node.name)
             for decision in request.decisions:

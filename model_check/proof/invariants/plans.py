@@ -10,7 +10,7 @@ from hacore.core.protocol.tables import FENCED
 from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE, ASSIGN_HOLDER
 from model_check.language.model import Context, Expr, all_of, every, has_passed, implies
 from model_check.models.fields import Dimensions
-from model_check.models.master_plans import NODE_OFF_ROWS, needs_placement, verified_off
+from model_check.models.master_plans import NODE_OFF_ROWS, UNGUARDED_ARRIVAL_ROWS, needs_placement, verified_off
 from model_check.models.properties import Formula, Property
 from model_check.proof.invariants.predicates import (
     THAW_ROWS,
@@ -39,10 +39,12 @@ PLACED_ROWS = tuple(
 FOLLOW_ROWS = tuple(row.id for row in TABLES["service"].rows if ASSIGN_HOLDER in row.do)
 FENCED_ROWS = tuple(row.id for row in TABLES["service"].rows if FENCED in row.guard.facts())
 SENDING_ROWS = tuple(row.id for row in TABLES["service"].rows if needs_placement(row) and row.id not in PLACED_ROWS)
-FAILED_MOVE_ROWS = ("service.migrate.wrong_node", "service.migrate.failed", "service.migrate.failed_stop")
+FAILED_MOVE_ROWS = ("service.migrate.failed", "service.migrate.failed_stop")
 """Rows that follow a failed live move."""
 ARRIVAL_ROWS = tuple(
-    f"service.{state}.{way}" for state in ("request_start_balance", "relocate") for way in ("done", "done_stop")
+    f"service.{state}.{way}"
+    for state in ("request_start_balance", "relocate")
+    for way in ("registered", "done", "done_stop")
 )
 
 
@@ -167,7 +169,7 @@ PLAN_INVARIANTS = (
     Property(
         "PlanFollowsHolder",
         "A master follows only a published holder.",
-        per_plan(lambda c, d, m, n, s: implies(row_planned(c, m, s, *FOLLOW_ROWS), c.holder_published[s])),
+        per_plan(lambda c, d, m, n, s: implies(row_planned(c, m, s, *FOLLOW_ROWS), ~c.named_holder[s].is_none())),
     ),
     Property(
         "PlanRecoversFollowed",
@@ -175,18 +177,12 @@ PLAN_INVARIANTS = (
         per_plan(lambda c, d, m, n, s: implies(row_planned(c, m, s, "service.new.node_off"), c.followed[s])),
     ),
     Property(
-        "PlanAvoidsHolder",
-        "A master is not about to place a service on its holder.",
+        "PlanFitsRegistration",
+        "A registered service becomes new whenever its node changes. No other one leaves a lost node while it is new.",
         per_plan(
-            lambda c, d, m, n, s: implies(row_planned(c, m, s, *PLACED_ROWS), c.plan_destination[m] != c.holder[s])
-        ),
-    ),
-    Property(
-        "ArrivalAvoidsHolder",
-        "A master is not about to complete a move whose target is the service's holder, unless the move was live.",
-        per_plan(
-            lambda c, d, m, n, s: implies(
-                row_planned(c, m, s, *ARRIVAL_ROWS), c.holder[s].is_none() | (c.target[s] != c.holder[s])
+            lambda c, d, m, n, s: (
+                implies(row_planned(c, m, s, *UNGUARDED_ARRIVAL_ROWS), ~c.registered[s])
+                & implies(row_planned(c, m, s, "service.new.lost"), c.registered[s])
             )
         ),
     ),
@@ -249,9 +245,7 @@ PLAN_INVARIANTS = (
                 )
                 & implies(
                     row_planned(c, m, s, *FAILED_MOVE_ROWS),
-                    runs_only_at_source(c, d, s)
-                    & (c.published_outcome[s] != "none")
-                    & (c.published_outcome[s] != "success"),
+                    runs_only_at_source(c, d, s) & ~c.published_outcome[s].isin("none", "success", "wrong_node"),
                 )
                 & implies(row_planned(c, m, s, "service.fence.fenced"), c.target[s].is_none())
             )

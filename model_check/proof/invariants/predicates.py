@@ -53,7 +53,7 @@ THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
 
 def can_write(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
-    return runs_managed(c, n, s) | c.pending_write[n, s]
+    return runs_managed(c, n, s) | (c.pending_write[n, s] & (c.holder[s] != n))
 
 
 def shielded(c: Context, n: Expr) -> Expr:

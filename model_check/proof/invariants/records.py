@@ -25,9 +25,9 @@ ACKNOWLEDGING_ROWS = tuple(row.id for row in TABLES["service"].rows if ACKNOWLED
 
 
 def location_matches_outcome(c: Context, dims: Dimensions, s: Expr, outcome: Expr) -> Expr:
-    """Whether the service runs at most on the node that follows from the outcome of its live move."""
+    """Whether the service runs at most on the node that follows from the outcome of its live move, if one does."""
     return implies(outcome == "success", runs_only_at_target(c, dims, s)) & implies(
-        outcome != "success", runs_only_at_source(c, dims, s)
+        ~outcome.isin("success", "wrong_node"), runs_only_at_source(c, dims, s)
     )
 
 
@@ -132,9 +132,11 @@ RECORD_INVARIANTS = (
     # ----------------------------------------------------------------------------------------------------- holders
     Property(
         "HolderElsewhere",
-        "A service with a holder is assigned to another node, and is not started there by hand.",
+        "A service with a holder is registered, is assigned to another node, and is not started there by hand.",
         per_service(
-            lambda c, d, s: implies(~c.holder[s].is_none(), (c.holder[s] != c.node_of[s]) & ~c.startable_by_hand[s])
+            lambda c, d, s: implies(
+                ~c.holder[s].is_none(), c.registered[s] & (c.holder[s] != c.node_of[s]) & ~c.startable_by_hand[s]
+            )
         ),
     ),
     Property(
@@ -143,19 +145,26 @@ RECORD_INVARIANTS = (
         per_node_service(lambda c, d, n, s: implies(can_write(c, n, s), c.holder[s].is_none())),
     ),
     Property(
+        "ReleasedOnlyWhenFenced",
+        "A registration is taken only from a node from which the service was recovered.",
+        per_node_service(lambda c, d, n, s: ~c.released_early[n, s]),
+    ),
+    Property(
         "PublishedHolderTrue",
-        "A published holder has the service, and is part of the answer to a job.",
+        "A holder is published as part of the answer to a job. The service still has a holder then.",
         per_service(
             lambda c, d, s: implies(
-                c.holder_published[s],
+                ~c.named_holder[s].is_none(),
                 ~c.holder[s].is_none() & (c.published_outcome[s] != "none") & c.state[s].isin(*JOB_KIND_BY_STATE),
             )
         ),
     ),
     Property(
         "NoStartAfterHolder",
-        "Once its holder is published, no worker starts a service.",
-        per_node_service(lambda c, d, n, s: implies(c.holder_published[s], ~about_to_start(c, n, s))),
+        "No worker starts a service that is new, or whose holder is published.",
+        per_node_service(
+            lambda c, d, n, s: implies((c.state[s] == "new") | ~c.named_holder[s].is_none(), ~about_to_start(c, n, s))
+        ),
     ),
     Property(
         "FollowedIsNew",

@@ -95,21 +95,167 @@ def test_confirmation_does_not_count_after_another_master_has_followed() -> None
     cluster.assert_never(40, lambda: cluster.operator.service_state(SID) != "new")
 
 
-def test_guest_recovered_to_its_unknown_holder_runs_twice() -> None:
-    """A known limit: the holder's free lock counts as fencing, although its LRM has never guarded the guest."""
+def start_where_registered(cluster: SimulatedCluster, sid: str = SID) -> str:
+    """Start the guest without hacore, where Proxmox VE would show it. Returns that node."""
+    node = cluster.sim.nodes[cluster.sim.services.owners[sid]]
+    node.running.add(sid)
+    cluster.sim.checker.on_service_running(node, sid)
+    return node.name
+
+
+def stop(cluster: SimulatedCluster, sid: str = SID) -> None:
+    cluster.operator.request(sid, "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.service_state(sid) == "stopped")
+
+
+def get_record(cluster: SimulatedCluster, sid: str = SID) -> tuple[str, str]:
+    record = cluster.operator.status["services"][sid]
+    return record["state"], record["node"]
+
+
+def cut_when_chosen(cluster: SimulatedCluster, name: str) -> None:
+    """Cut the node off before its LRM guards the guest that it has just read of. n1 returns as a further node."""
+
+    def cut(_: object) -> None:
+        cluster.sim.boot("n1")
+        cluster.sim.cut(name)
+
+    cluster.on_row(f"{name}/lrm", "lrm.wait.needed", cut)
+    cluster.wait_until(60, lambda: cluster.sim.nodes[name].cut_off)
+
+
+def assert_waits_for_holder(cluster: SimulatedCluster, name: str) -> None:
+    """The guest keeps running on the node that is cut off, and is recovered when that node is confirmed to be off."""
+    cluster.sim.run(60)
+    assert (get_record(cluster), cluster.operator.find_nodes(SID)) == (("new", name), [name])
+    cluster.sim.power_off(name, "power")
+    cluster.operator.confirm_off(name)
+    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+
+
+@pytest.mark.parametrize("requested", ["started", "stopped"])
+@pytest.mark.thorough
+def test_guest_recovered_to_its_unknown_holder_runs_once(requested: str) -> None:
+    """The holder's free lock once counted as fencing, although its LRM had never guarded the guest."""
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
     move_by_hand(cluster, "n3")
-    cluster.sim.nodes["n3"].running.add(SID)
+    start_where_registered(cluster)
+    cluster.sim.power_off("n1", "power")
+    cluster.operator.request(SID, requested)
+    cut_when_chosen(cluster, "n3")
+    cluster.operator.request(SID, "started")
+    assert_waits_for_holder(cluster, "n3")
+
+
+@pytest.mark.thorough
+def test_guest_configured_on_its_unknown_holder_runs_once() -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
+    stop(cluster)
+    cluster.sim.cut("n3")
+    cluster.sim.services.owners[SID] = "n3"
+    start_where_registered(cluster)
+    cluster.operator.configure(SID, Resource("n3"))
+    assert_waits_for_holder(cluster, "n3")
+
+
+@pytest.mark.parametrize("row", ["lrm.wait.needed", "lrm.active.publish", "worker.begin.start", "worker.starting.up"])
+@pytest.mark.thorough
+def test_second_failure_during_a_failover_needs_no_operator(row: str) -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
     cluster.sim.power_off("n1", "power")
 
-    def cut_holder(_: object) -> None:
-        cluster.sim.boot("n1")
-        cluster.sim.cut("n3")
+    def fail(_: object) -> None:
+        cluster.sim.schedule(0.0, lambda: cluster.sim.power_off("n3", "power"))
 
-    cluster.on_row("n3/lrm", "lrm.wait.needed", cut_holder)
-    with pytest.raises(ViolationError, match="SingleOwner"):
-        cluster.sim.run(120)
+    cluster.on_row("n3/" + row.partition(".")[0], row, fail)
+    cluster.wait_until(120, lambda: cluster.operator.is_running(SID) and cluster.operator.find_nodes(SID) == ["n2"])
+    assert not cluster.sim.nodes["n3"].powered
+
+
+@pytest.mark.parametrize("if_isolated", ["default", "kill"])
+@pytest.mark.parametrize(("sid", "verb"), [(SID, "relocate"), ("guest:vm1", "migrate")])
+@pytest.mark.thorough
+def test_stopped_guest_that_was_moved_and_is_started_by_hand_runs_once(sid: str, verb: str, if_isolated: str) -> None:
+    """Its registration once stayed on the old node, which no watchdog guarded any more."""
+    cluster = SimulatedCluster(sid, "ct:2", if_isolated=if_isolated)
+    stop(cluster, sid)
+    cluster.operator.give_command(f"{verb} {sid} n3")
+    cluster.wait_until(30, lambda: get_record(cluster, sid) == ("stopped", "n3"))
+    cluster.sim.run(5)
+    cluster.sim.cut(start_where_registered(cluster, sid))
+    cluster.sim.run(60)
+    cluster.operator.request(sid, "started")
+    cluster.wait_until(30, lambda: cluster.operator.is_running(sid))
+    assert cluster.boot_numbers() == [1, 1, 2]
+
+
+def test_node_whose_guest_is_stopped_is_not_reset() -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
+    stop(cluster)
+    cluster.sim.run(5)
+    cluster.sim.cut("n1")
+    cluster.sim.run(60)
+    assert cluster.boot_numbers() == [1, 1, 1]
+
+
+@pytest.mark.thorough
+def test_guest_that_is_moved_back_to_its_old_node_runs_once() -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
+    stop(cluster)
+    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.sim.run(400, lambda: not cluster.sim.nodes["n1"].armed)
+    cluster.sim.services.owners[SID] = "n1"
+    cluster.sim.cut(start_where_registered(cluster))
+    cluster.operator.request(SID, "started")
+    assert_waits_for_holder(cluster, "n1")
+
+
+@pytest.mark.parametrize("has_local_data", [False, True])
+@pytest.mark.thorough
+def test_stopped_guest_runs_once_if_it_is_started_on_its_fenced_node(has_local_data: bool) -> None:
+    """The new node takes the registration at once, unless data would be lost. The release ends with the return."""
+    cluster = SimulatedCluster(SID, "ct:2")
+    cluster.sim.services.with_local_data.update([SID] if has_local_data else [])
+    stop(cluster)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(60, lambda: get_record(cluster) == ("stopped", "n3"))
+    assert cluster.sim.services.owners[SID] == ("n1" if has_local_data else "n3")
+    cluster.sim.boot("n1")
+    cluster.wait_until(30, lambda: "released_by" not in cluster.operator.status["services"][SID])
+    cluster.sim.services.owners[SID] = "n1"
+    cluster.sim.cut(start_where_registered(cluster))
+    cluster.operator.request(SID, "started")
+    assert_waits_for_holder(cluster, "n1")
+
+
+@pytest.mark.thorough
+def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once() -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
+    cluster.operator.configure(SID, None)
+    cluster.sim.run(400, lambda: not cluster.sim.nodes["n1"].armed)
+    cluster.sim.cut("n1")
+    cluster.operator.configure(SID, Resource("n2"))
+    assert_waits_for_holder(cluster, "n1")
+
+
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_service_removed_during_a_repeated_live_move_ends_on_its_target(node: str) -> None:
+    """The refusal once led to the state error, whose way out started the service on its source again."""
+    cluster = SimulatedCluster("vm:1", "ct:2")
+    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+    cluster.operator.configure("vm:1", None)
+    cluster.on_row("n1/worker", "worker.begin.wrong_node", lambda _: cluster.operator.configure("vm:1", Resource(node)))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
+    assert cluster.operator.find_nodes("vm:1") == ["n2"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 50))])
+def test_guests_run_once_among_outside_moves_and_removals(seed: int) -> None:
+    kinds = ("outside_move", "unknown_holder", "removed_move", "relocate", "request", "power", "cut", "pair")
+    FaultRun(seed, {SID: "n1", "guest:vm2": "n2", "vm:3": "n3"}, fault_kinds=kinds).run()
 
 
 def test_repeated_live_move_is_completed_although_the_node_was_edited() -> None:

@@ -151,8 +151,9 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
 )
 def test_local_disks_are_found(pve: FakeProxmox, settings: str, *, is_local: bool) -> None:
     pve.config(VM).write_text(f"{settings}\n")
-    assert pve.resource(VM).read_registration(VM, {}, ()).has_local_data == is_local
     assert bool(pve.resource(VM).check_recovery(VM, {})) == is_local
+    pve.set_local_node("pve2")
+    assert pve.resource(VM).read_registration(VM, {}, ["pve1"]).is_left_behind != is_local
 
 
 def test_bind_mount_cannot_be_moved(pve: FakeProxmox) -> None:
@@ -162,10 +163,12 @@ def test_bind_mount_cannot_be_moved(pve: FakeProxmox) -> None:
 
 @EACH_SID
 def test_refused_migration_is_a_definite_failure_unless_it_leaves_a_lock(pve: FakeProxmox, sid: str) -> None:
+    local_disk = {VM: f"scsi0: {DISK}\n", CT: f"rootfs: {DISK}\n"}[sid]
+    pve.config(sid).write_text(local_disk)
     pve.write("migrate.does", "exit 255")
     with pytest.raises(MoveFailedError, match=f"{TOOLS[sid]} migrate"):
         pve.resource(sid).migrate(sid, {}, "pve2")
-    pve.config(sid).write_text("lock: migrate\n")
+    pve.config(sid).write_text(f"{local_disk}lock: migrate\n")
     with pytest.raises(ServiceError) as raised:
         pve.resource(sid).migrate(sid, {}, "pve2")
     assert not isinstance(raised.value, MoveFailedError)

@@ -16,7 +16,8 @@ import pytest
 from hacore.admin.api.service_configs import validate
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
-from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.driver import MoveFailedError, NodeTies, ServiceError
+from hacore.core.operations.searches import explain_outside_starts
 from hacore.core.protocol.requests import Job, Spawn
 from hacore.linux import process_search
 from hacore.linux.procfs import Process
@@ -24,7 +25,7 @@ from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests
 from hacore.services.execution import helper_process
-from hacore.services.local_host import open_service
+from hacore.services.local_host import LocalHost
 from hacore_lab.testing import ServiceCalls
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
 from tests.support.store_locations import becomes_true
@@ -145,9 +146,8 @@ class FakeProxmox:
         self.write("here", node)
 
     def write_members(self, *, quorate: int = 1, offline: str = "") -> None:
-        nodes = {
-            node: {"id": 1, "online": int(node != offline), "ip": "192.0.2.1"} for node in ("pve1", "pve2", "pve3")
-        }
+        names = sorted(path.name for path in (self.pve / "nodes").iterdir())
+        nodes = {node: {"id": 1, "online": int(node != offline), "ip": "192.0.2.1"} for node in names}
         content = {"nodename": self.local_node, "cluster": {"name": "c", "quorate": quorate}, "nodelist": nodes}
         self.write("pve/.members", json.dumps(content))
 
@@ -427,21 +427,44 @@ def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
 
 
 @pytest.mark.parametrize("offline", ["", "pve1"])
-@pytest.mark.parametrize(("sid", "config"), [("vm:100", {}), ("group:both", {"members": ["ct:101", "vm:100"]})])
+@EACH_SID
 def test_configuration_stays_on_a_node_that_has_not_released_it(
-    proxmox_cluster: FakeProxmox, offline: str, sid: str, config: dict[str, Any]
+    proxmox_cluster: FakeProxmox, offline: str, sid: str
 ) -> None:
     proxmox_cluster.set_local_node("pve2")
     proxmox_cluster.write_members(offline=offline)
-    service = open_service(sid, config, proxmox_cluster.directory, "pve2")
+    driver = proxmox_cluster.resource(sid)
     with pytest.raises(ServiceError):
-        ServiceCalls(proxmox_cluster.directory, "pve2").start(sid, config)
-    for part in service.parts:
-        driver = proxmox_cluster.resource(part.sid)
-        with pytest.raises(ServiceError, match="pve1 has its configuration"):
-            driver.claim(*part, ["pve3"])
-        assert [driver.read_registration(*part, [node]).holder for node in ("pve3", "pve1")] == ["pve1", ""]
-    assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
+        driver.start(sid, {})
+    with pytest.raises(ServiceError, match="pve1 has its configuration"):
+        driver.claim(sid, {}, ["pve3"])
+    ties = [driver.read_registration(sid, {}, [node]) for node in ("pve3", "pve1")]
+    assert ties == [NodeTies("pve1"), NodeTies(is_left_behind=True)]
+    assert proxmox_cluster.nodes_with(sid) == ["pve1"]
+
+
+def test_guest_is_no_member_of_a_group() -> None:
+    with pytest.raises(ServiceError, match="ct:101 cannot be part of a group"):
+        validate("group:both", {"members": ["ct:101", "vm:100"]})
+
+
+@EACH_SID
+def test_stopped_guest_takes_its_configuration_along(proxmox_cluster: FakeProxmox, sid: str) -> None:
+    driver = proxmox_cluster.resource(sid)
+    assert driver.read_registration(sid, {}, ()).has_local_data
+    proxmox_cluster.write_members(offline="pve2")
+    with pytest.raises(MoveFailedError, match="pve2 is offline"):
+        driver.migrate(sid, {}, "pve2")
+    assert driver.migrate(sid, {}, "pve3")
+    assert (proxmox_cluster.nodes_with(sid), proxmox_cluster.calls()) == (["pve3"], [])
+
+
+def test_stopped_guest_that_runs_needs_a_reset(proxmox_cluster: FakeProxmox) -> None:
+    host = LocalHost(proxmox_cluster.directory, "pve1")
+    jobs = [Job("", sid, "request_stop", {}) for sid in ("vm:100", "ct:101", "proc:web", "group:shop")]
+    assert explain_outside_starts(host, jobs) == []
+    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    assert explain_outside_starts(host, jobs) == ["vm:100 was started without hacore"]
 
 
 def test_arriving_guest_is_no_second_copy(proxmox_cluster: FakeProxmox) -> None:
@@ -464,8 +487,8 @@ def test_container_is_stopped_and_moved(proxmox_cluster: FakeProxmox) -> None:
     resource = proxmox_cluster.resource("ct:101")
     resource.start("ct:101", {})
     assert resource.migrate("ct:101", {}, "pve3")
-    assert proxmox_cluster.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60", "pct migrate 101 pve3"]
-    assert proxmox_cluster.state("ct:101") == "stopped"
+    assert proxmox_cluster.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60"]
+    assert (proxmox_cluster.state("ct:101"), proxmox_cluster.nodes_with("ct:101")) == ("stopped", ["pve3"])
 
 
 @pytest.mark.parametrize(

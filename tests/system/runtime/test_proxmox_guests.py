@@ -20,19 +20,24 @@ TIMING = {"round_s": 0.3, "monitor_s": 1.0, "call_timeout_s": 1.0, "hardware_s":
 
 
 class GuestCluster(ProcessCluster):
-    """The guest begins on node1. All nodes are offline in Proxmox's list, so only hacore's evidence protects it."""
+    """The guest begins on node1. A node without power is offline in Proxmox, so only hacore's evidence protects it."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory, timing=TIMING)
         self.proxmox = FakeProxmox(directory)
         for number in "123":
             (self.proxmox.pve / f"nodes/pve{number}").rename(self.proxmox.pve / f"nodes/node{number}")
+        self.proxmox.write_members()
         run_shell(f"cd {directory}; mkdir etc; ln -s $PWD/pve etc; mount -t overlay -o lowerdir=etc:/etc none /etc")
         run_shell(
             f"cd {directory}; rmdir log; mount -t tmpfs none /var/log; mkdir /var/log/vzdump; ln -s /var/log/vzdump log"
         )
         os.environ["PATH"] = f"{directory}/bin:{os.environ['PATH']}"
         update(self.store, RESOURCES, lambda _: {SID: Resource("node1")})
+
+    def set_power(self, node: str, to: str) -> None:
+        super().set_power(node, to)
+        self.proxmox.write_members(offline=node if to == "off" else "")
 
     def migrate_in_proxmox(self, target: str) -> None:
         (config,) = self.proxmox.pve.glob("nodes/*/*/100.conf")
@@ -85,6 +90,7 @@ def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
         for verb, node in (("relocate", "node3"), ("migrate", "node2")):
             cluster.run_ok(verb, SID, node)
             cluster.wait_for_record("stopped", node)
+            assert cluster.proxmox.nodes_with(SID) == [node]
         cluster.run_ok("set", SID, "--state", "started")
         cluster.wait_for_record("started", "node2")
         assert cluster.proxmox.nodes_with(SID) == ["node2"]

@@ -194,6 +194,7 @@ def test_all_that_may_run_here_is_killed(state: str) -> None:
     duties = node_duties(record_on("n1", state), record_on("n2", state, target="n1"), record_on("n1", state))
     killed = [job.sid for job in duties.kill_jobs(stopped=["proc:2"])]
     assert ("proc:0" in killed) == (state not in {"stopped", "request_start", "recovery"})
+    assert [job.sid for job in duties.list_stopped_jobs()] == ([] if "proc:0" in killed else ["proc:0", "proc:2"])
     assert killed[1:] == (["proc:1"] if state == "migrate" else [])
     assert bool(duties.list_reset_reasons()) == (state in {"fence", UNREADABLE})
 

@@ -412,7 +412,7 @@ def test_facts_follow_the_status_and_the_settings() -> None:
 @pytest.mark.parametrize("arrived", [False, True])
 def test_reports_count_unless_the_service_has_arrived_by_a_move(arrived: bool) -> None:
     step = begin_step(ClusterState(presence={"n2": "running"}), "new", arrived=arrived)
-    assert FACTS[service_table.FOUND_ELSEWHERE](step) == step.depends_on_reports != arrived
+    assert FACTS[service_table.FOUND_ELSEWHERE](step) == step.depends_on_other_nodes != arrived
 
 
 def test_events_name_the_service_and_its_nodes() -> None:

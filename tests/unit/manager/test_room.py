@@ -102,6 +102,15 @@ def test_stopped_service_occupies_nothing(state: str) -> None:
     assert cluster.find("proc:on") == "started n2"
 
 
+def test_stopped_guest_occupies_nothing_while_it_is_new_on_its_next_node() -> None:
+    cluster = SizedCluster(64, 16, 0)
+    cluster.rules["home"] = NodeAffinity(["vm:101"], {"n2": 1})
+    cluster.add("vm:101", "n1", 32, "recovery", state="stopped", priority=1)
+    cluster.add("vm:102", "n1", 16)
+    cluster.fence("n1")
+    assert cluster.find("vm:101", "vm:102") == "new n2, new n2"
+
+
 def test_higher_priority_is_recovered_first_and_then_larger_services() -> None:
     cluster = SizedCluster(64, 20, 0)
     for sid, gib, priority in ("proc:a", 4, 0), ("proc:b", 8, 0), ("proc:c", 12, 1), ("proc:d", 32, 2):

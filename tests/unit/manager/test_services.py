@@ -33,7 +33,7 @@ class ServiceCase:
     record: dict[str, Any]
     expected: dict[str, Any]
     can_migrate_live: bool = False
-    """The service is of a type that can move while it runs."""
+    """The service is of a type that can move while it runs, and that is registered with its node."""
     requested_state: str = "started"
     lrm_result: str = ""
     command: str = ""
@@ -109,6 +109,7 @@ def move_cases(state: str) -> list[ServiceCase]:
     interrupted = {"was_stopped_for_move": True, "is_move_held": True} if state == "relocate" else {}
     moving = {"target": "n2"} if state == "migrate" else {}
     arrived = record("new", arrived=True) if state == "migrate" else record("started")
+    refused = record("migrate", node="n1", **kept, **moving) if state == "migrate" else record("error", **stayed)
     stopped = (
         []
         if state == "migrate"
@@ -121,6 +122,14 @@ def move_cases(state: str) -> list[ServiceCase]:
                 requested_state="stopped",
                 expected_node="n2",
             ),
+            ServiceCase(
+                f"{row}.registered",
+                before,
+                record("new", node="n2", arrived=True, **kept),
+                lrm_result="success",
+                expected_node="n2",
+                can_migrate_live=True,
+            ),
         ]
     )
     return [
@@ -132,9 +141,8 @@ def move_cases(state: str) -> list[ServiceCase]:
             node="maintenance",
             lrm_result="success",
             expected_node="n2",
-            can_migrate_live=True,
         ),
-        ServiceCase(f"{row}.wrong_node", before, record("error", **stayed, **moving), lrm_result="wrong_node"),
+        ServiceCase(f"{row}.wrong_node", before, refused, lrm_result="wrong_node"),
         ServiceCase(f"{row}.failed", before, record("started", **stayed, **failed, **interrupted), lrm_result="stuck"),
         ServiceCase(
             f"{row}.failed_stop",
@@ -162,6 +170,12 @@ def move_cases(state: str) -> list[ServiceCase]:
 
 FROZEN = record("freeze", node="n1", generation=4)
 FOLLOWED = {"arrived": True, "followed": True}
+ARRIVED_AT_N2 = record("new", node="n2", arrived=True)
+GUEST_ARRIVALS: list[tuple[str, dict[str, Any], dict[str, Any]]] = [
+    ("recovery.registered", record("fence"), {"node": "fenced"}),
+    ("new.lost", record("new", arrived=True), {"node": "lost"}),
+    ("stopped.registered", record("stopped"), {"resource": {"node": "n2"}}),
+]
 WAS_STARTED = record("started", failed_nodes=["n2"], **STALE)
 AT_N1 = {"node": "n1", "failed_nodes": ["n2"]}
 
@@ -191,6 +205,36 @@ CASES = [
         for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "off"))
     ),
     ServiceCase("service.new.start", record("new"), record("started", node="n1"), lrm_result="success"),
+    ServiceCase(
+        "service.new.start",
+        record("new", arrived=True),
+        record("started", node="n1"),
+        lrm_result="success",
+        rebalance=True,
+    ),
+    *(
+        ServiceCase(f"service.{row}", before, ARRIVED_AT_N2, can_migrate_live=True, expected_node="n2", **situation)
+        for row, before, situation in GUEST_ARRIVALS
+    ),
+    *(
+        ServiceCase(
+            "service.new.wait",
+            record("new", **notes),
+            record("new", node="n1", **notes),
+            can_migrate_live=is_guest,
+            node="lost",
+            keeps_request_id=True,
+        )
+        for notes, is_guest in ((FOLLOWED, True), ({}, True), ({"arrived": True}, False))
+    ),
+    ServiceCase(
+        "service.stopped.end_releases",
+        record("stopped", released_by=["n2"]),
+        record("stopped", node="n1"),
+        can_migrate_live=True,
+        requested_state="disabled",
+        keeps_request_id=True,
+    ),
     ServiceCase(
         "service.new.balance",
         record("new"),
@@ -622,8 +666,10 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     request_id = made.pop("request_id")
     assert case.row in rows
     has_left = made["node"] != "n1"
-    assert made.pop("released_by", []) == (["n1"] if has_left else [])
-    assert made.pop("recovered", False) == (case.record["state"] in {"new", "freeze", "fence", "recovery"} and has_left)
+    is_recovered = has_left and any(row.startswith(("service.fence.", "service.recovery.")) for row in rows)
+    assert made.pop("has_moved", False) == has_left
+    assert made.pop("released_by", []) == (["n1"] if is_recovered else [])
+    assert made.pop("recovered", False) == is_recovered
     assert made == case.expected
     assert (request_id == REQUEST_ID) == case.keeps_request_id
     resource = cluster.resources[case.sid]
@@ -679,13 +725,22 @@ def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bo
     assert is_fenced == (is_cleanup and fence_if_stuck)
 
 
-def test_releases_add_up_until_the_service_runs() -> None:
+def test_releases_last_until_the_service_runs() -> None:
     def step(before: ServiceRecord) -> ServiceRecord:
         cluster = ClusterState()
         cluster.add_service(WEB, before, Resource("n1"))
         cluster.lrms["n1"].results["1"] = "success"
         return status_of(apply_decision(cluster.snapshot(), cluster.decide())).services[WEB]
 
-    assert step(ServiceRecord("relocate", "n1", "1", "n2", released_by=["n2", "n3"])).released_by == ["n1", "n3"]
+    assert step(ServiceRecord("relocate", "n1", "1", "n2", released_by=["n2", "n3"])).released_by == ["n3"]
     assert step(ServiceRecord("request_stop", "n1", "1", released_by=["n2"])).released_by == ["n2"]
     assert step(ServiceRecord("started", "n1", "1", released_by=["n2"])).released_by == []
+
+
+def test_guests_that_are_recovered_together_are_spread() -> None:
+    cluster = ClusterState()
+    for number in range(100, 104):
+        cluster.add_service(f"vm:{number}", ServiceRecord("fence", "n1", str(number)), Resource("n1"))
+    cluster.fence("n1")
+    records = status_of(apply_decision(cluster.snapshot(), cluster.decide())).services.values()
+    assert sorted((record.state, record.node) for record in records) == [("new", "n2")] * 2 + [("new", "n3")] * 2

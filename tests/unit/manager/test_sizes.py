@@ -71,8 +71,7 @@ def test_rebalancing_waits_for_reports_of_both_nodes_of_a_move(measured_again: s
     cluster.settings.rebalance_hold_rounds = 0
     for sid in stayed:
         cluster.add_service(sid, ServiceRecord("started", "n1", sid, running=True))
-    released_by = [] if has_started else ["n1"]
-    cluster.add_service("vm:104", ServiceRecord("started", "n2", "4", running=has_started, released_by=released_by))
+    cluster.add_service("vm:104", ServiceRecord("started", "n2", "4", running=has_started, has_moved=not has_started))
     snapshot = add_reports(
         cluster,
         n1=measure(*stayed) if "n1" in measured_again else measure(*stayed, "vm:104"),

@@ -392,3 +392,10 @@ def test_service_that_has_ended_manages_no_side_effect(node: Any, is_killed: boo
 
 def test_kill_is_complete_only_for_all_services(node: Any) -> None:
     assert not is_kill_complete(node, [JOB, OTHER], [JOB.sid], [Processes("")])
+
+
+def test_stopped_guest_that_runs_is_a_lasting_reason(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service_killer, "explain_outside_starts", lambda _, stopped: [job.sid for job in stopped])
+    assert node.killer.find_reset_reasons(FindResetReasons((), now_s() + 60, stopped=(JOB,))) == (JOB.sid,)
+    node.start_lrm()
+    assert node.find_reasons() == JOB.sid

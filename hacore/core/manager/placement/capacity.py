@@ -278,7 +278,7 @@ def find_occupied(record: ServiceRecord) -> tuple[str, ...]:
     is_absent = (
         record.state in {*NOT_RUNNING_STATES, "request_start_balance"}
         or (record.state == "new" and not record.arrived)
-        or (record.state == "request_stop" and bool(record.released_by))  # it was recovered to remain stopped
+        or (record.state == "request_stop" and record.has_moved)  # it was recovered to remain stopped
     )
     return tuple(filter(None, ("" if is_absent else record.node, record.target)))
 
@@ -301,7 +301,9 @@ class Room:
             return False
         waiting = self._waiting[self.budget.rank(sid).negated_priority]
         old, waited_on = self._occupied.get(sid, ()), waiting.pop(sid, None)
-        new = self._occupied[sid] = find_occupied(record) if record else ()
+        # A stopped guest is new on its next node for a moment, and must not take the room of a running one.
+        stays_stopped = record is not None and record.state == "new" and sid not in self.budget.wanted
+        new = self._occupied[sid] = find_occupied(record) if record and not stays_stopped else ()
         self.used.subtract(dict.fromkeys(old, self.budget.memory[sid]))
         self.used.update(dict.fromkeys(new, self.budget.memory[sid]))
         is_placed = record is None or record.state in _STATES_WITHOUT_RECOVERY or not self._online.isdisjoint(new)

@@ -382,6 +382,8 @@ class Placement:
 
     def _find_occupancy(self, sid: str, record: ServiceRecord) -> Occupancy | None:
         state = record.state.partition(".")[0]  # a phase counts as its parent state
+        if state == "new" and record.arrived:  # otherwise all guests of a fenced node would be recovered to one node
+            state = "started"
         node = record.node if state in _STATES_USING_NODE and record.node in self.online else ""
         target = record.target if state in _STATES_USING_TARGET and record.target in self.online else ""
         if not (node or target):

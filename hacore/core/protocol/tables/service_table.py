@@ -27,11 +27,11 @@ transaction by the row ``crm.master.write``.
    the generation of the LRM's request that it acknowledges. Only an LRM in mode ``active``, which owns its lock and has
    its watchdog armed, ends the freeze.
 6. ``new`` means that no LRM has guarded the service here so far, and that it may run: it was just configured, or has
-   just arrived by a live move. So it is neither touched nor recovered before the LRM of its node has answered its
-   request, because an LRM answers only while it owns its lock and has its watchdog armed. (The LRM's mode would not be
-   enough: it may have been published before a crash.) Nor is it frozen, because a frozen service is thawed on that
-   mode. A service that was just configured may also run on another node, left there or started by hand. So every node
-   checks that, and the service stays ``new`` until it is known to run on no node but its own.
+   just arrived by a live move or as in 10. So it is neither touched nor recovered before the LRM of its node has
+   answered its request, because an LRM answers only while it owns its lock and has its watchdog armed. (The LRM's mode
+   would not be enough: it may have been published before a crash.) Nor is it frozen, because a frozen service is thawed
+   on that mode. A service that was just configured may also run on another node, left there or started by hand. So
+   every node checks that, and the service stays ``new`` until it is known to run on no node but its own.
 7. Neither lock nor watchdog shows whether a frozen service still runs. If its node does not return, there are two ways
    to recover it. Before a reboot, the LRM stops its services and then answers the requests of their frozen records. A
    service that was stopped in this way runs nowhere, and stays so until it is thawed. Any other frozen service waits
@@ -43,10 +43,13 @@ transaction by the row ``crm.master.write``.
    available node has failed, a new cycle begins. The LRMs pause before an attempt, longer in each cycle. After a failed
    move the master pauses, because the service runs on and must be monitored meanwhile. If the stop for a move
    has failed, only an operator ends that pause, because each attempt would interrupt the service.
-10. Some services are registered with one node outside hacore, such as a guest with its configuration file. An LRM takes
-    a service over only from the nodes that it has left as in 3, which the record lists until the service runs again.
-    Any other node that has it is its *holder*: the service was moved without hacore, and may run there unguarded. So
-    it becomes ``new`` there, and if that node is lost, it waits as in 7.
+10. Some services are *registered* with one node outside hacore, such as a guest with its configuration file, and can be
+    started only there. In a move, the source hands the registration to the target. An LRM takes it only from a node
+    that has *released* the service: the node was fenced while it guarded the service, or is off as in 7. Any other node
+    that has it is its *holder*: the service may have been moved or started there without hacore, and may run
+    unguarded. So it becomes ``new`` there, and if that node is lost, it waits as in 7. Any node may be a holder that is
+    not known yet, so a registered service becomes ``new`` whenever its node changes. If that node is lost before its
+    LRM has answered, the service moves on without a release: it starts unless that node has the registration.
 11. Something that no service owns may have appeared during the start of a service, such as a container. A stop does not
     show its end, and neither does a lock that the LRM has released. So placement finds no other node for the service,
     and its node counts as lost only if its watchdog must be armed, or if it is verified to be off.
@@ -80,7 +83,7 @@ UNDETERMINED = Fact(
 RUNS_NOWHERE_ELSE = Fact(
     "RUNS_NOWHERE_ELSE",
     FactSource.READ,
-    "A live move has brought the service to its node, or all other nodes, except lost ones whose lock has ended, have "
+    "The service has come from another node, or all other nodes, except lost ones whose lock has ended, have "
     "reported for this request that the service does not run there.",
 )
 CHANGE_HELD_BACK = Fact(
@@ -96,6 +99,13 @@ HELD_ELSEWHERE = Fact(
     FactSource.READ,
     "The LRM answered this request: nothing of the service is left here, and a node that has not released it has it.",
 )
+REGISTERED = Fact(
+    "REGISTERED", FactSource.READ, "The service's type can be started only on the node with which it is registered."
+)
+RELEASE_OUTDATED = Fact(
+    "RELEASE_OUTDATED", FactSource.READ, "A node that the record lists as having released the service is online again."
+)
+ARRIVED = Fact("ARRIVED", FactSource.READ, "The record notes that the service has come from another node.")
 FOLLOWED = Fact("FOLLOWED", FactSource.READ, "The record notes that the service was moved to its node without hacore.")
 STOP_FAILED = Fact(
     "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
@@ -254,9 +264,11 @@ REPORT_FOUND_ELSEWHERE = Action(
     "REPORT_FOUND_ELSEWHERE", Scope.LOCAL, "Report that the service runs, or may run, on another node."
 )
 RECORD_BLOCKED = Action("RECORD_BLOCKED", Scope.LOCAL, "The record notes that an obstacle to the start was reported.")
-RECORD_ARRIVAL = Action(
-    "RECORD_ARRIVAL", Scope.LOCAL, "The record notes that a live move has brought the service to its node."
+RECORD_ARRIVAL = Action("RECORD_ARRIVAL", Scope.LOCAL, "The record notes that the service has come from another node.")
+RECORD_RELEASE = Action(
+    "RECORD_RELEASE", Scope.LOCAL, "The record lists the node that the service leaves as having released it."
 )
+END_RELEASES = Action("END_RELEASES", Scope.LOCAL, "The record no longer lists online nodes as having released it.")
 RECORD_STOP_TRIED = Action(
     "RECORD_STOP_TRIED", Scope.LOCAL, "The record notes that the service was disabled, but could not be stopped."
 )
@@ -323,31 +335,44 @@ def follow_row(state: str) -> Row:
     )
 
 
-def move_rows(state: str, *success_rows: Row) -> tuple[Row, ...]:
+def arrival_row(state: str, guard: Guard, *do: Action) -> Row:
+    """A row that assigns a registered service to another node. It precedes the rows for all other services."""
+    return Row(
+        f"service.{state}.registered",
+        state,
+        guard & REGISTERED,
+        "new",
+        do=(*do, RECORD_ARRIVAL),
+        why="it may run there without hacore, so that node's LRM must guard it before the node's lock is any evidence",
+    )
+
+
+def move_rows(state: str, *first_rows: Row) -> tuple[Row, ...]:
     """Rows of a service that is being moved: the LRM of the source node reports the outcome.
 
-    ``success_rows`` replace the rows for a move after which the service no longer runs on the source.
+    ``first_rows`` must take the outcomes ``success`` and ``wrong_node``.
     """
     keep_target = (KEEP_TARGET,) if state == "migrate" else ()  # where it may run already
     record_failure = () if state == "request_start_balance" else (RECORD_FAILED_MOVE,)  # that move is not repeated
     return (
-        *(
-            success_rows
-            or start_or_stop_rows(
-                state,
-                "done",
-                SUCCEEDED,
-                ASSIGN_TARGET_NODE,
-                why="the source's LRM reports that it no longer runs there",
-            )
-        ),
-        Row(
-            f"service.{state}.wrong_node", state, WRONG_NODE, "error", do=keep_target, why="where it runs is not known"
-        ),
+        *first_rows,
         *((fence_if_stuck_row(state),) if state == "relocate" else ()),
         *start_or_stop_rows(state, "failed", ANSWERED, *record_failure, why="it stays where it is"),
         Row(f"service.{state}.lost", state, NODE_LOST, "fence", do=keep_target),
         Row(f"service.{state}.wait", state, ALWAYS, state),
+    )
+
+
+def cold_move_rows(state: str) -> tuple[Row, ...]:
+    """Rows of a service that does not run while it moves."""
+    return move_rows(
+        state,
+        follow_row(state),
+        arrival_row(state, SUCCEEDED, ASSIGN_TARGET_NODE),
+        *start_or_stop_rows(
+            state, "done", SUCCEEDED, ASSIGN_TARGET_NODE, why="the source's LRM reports that it no longer runs there"
+        ),
+        Row(f"service.{state}.wrong_node", state, WRONG_NODE, "error", why="where it runs is not known"),
     )
 
 
@@ -363,7 +388,7 @@ START_ROWS = (
     Row(
         "service.new.balance",
         "new",
-        LRM_TOOK_OVER & WANT_STARTED & REBALANCE & BETTER_NODE_FOUND,
+        LRM_TOOK_OVER & WANT_STARTED & REBALANCE & ~ARRIVED & BETTER_NODE_FOUND,
         "request_start_balance",
         do=(SET_TARGET,),
         why="if it runs already, it stays",
@@ -392,6 +417,14 @@ START_ROWS = (
         why="the node's lock is no evidence, because its LRM has never guarded the service",
     ),
     Row(
+        "service.new.lost",
+        "new",
+        NODE_LOST & REGISTERED & ARRIVED & ~FOLLOWED & ~DISARMING & NODE_FOUND,
+        "new",
+        do=(ASSIGN_FOUND_NODE, NEW_REQUEST_ID),
+        why="the node has not released it, so the next node starts it only if it is not registered with this one",
+    ),
+    Row(
         "service.new.wait",
         "new",
         ALWAYS,
@@ -415,8 +448,7 @@ START_ROWS = (
     ),
     Row("service.request_start.start", "request_start", ALWAYS, "started"),
     Row("service.request_start_balance.disarm", "request_start_balance", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
-    follow_row("request_start_balance"),
-    *move_rows("request_start_balance"),
+    *cold_move_rows("request_start_balance"),
 )
 
 STARTED_ROWS = (
@@ -519,6 +551,7 @@ STOP_ROWS = (
     Row("service.request_stop.freeze", "request_stop", DISARMING | LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
     Row("service.request_stop.wait", "request_stop", ALWAYS, "request_stop"),
     follow_row("stopped"),
+    arrival_row("stopped", CONFIGURED_ELSEWHERE, ADOPT_CONFIGURED_NODE),
     Row(
         "service.stopped.configured_elsewhere",
         "stopped",
@@ -536,6 +569,14 @@ STOP_ROWS = (
     ),
     Row("service.stopped.disarm", "stopped", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
     *move_command_rows("stopped"),
+    Row(
+        "service.stopped.end_releases",
+        "stopped",
+        REGISTERED & RELEASE_OUTDATED,
+        "stopped",
+        do=(END_RELEASES,),
+        why="it may stay stopped for months, and can be started on that node without hacore again",
+    ),
     Row("service.stopped.disabled", "stopped", WANT_DISABLED, "stopped"),
     Row("service.stopped.lost", "stopped", NODE_LOST & ~IN_MAINTENANCE & ~MAINTENANCE_REQUESTED, "fence"),
     Row(
@@ -561,9 +602,16 @@ MOVE_ROWS = (
             do=(ASSIGN_TARGET_NODE, RECORD_ARRIVAL),
             why="it runs on the target, and only the target's LRM can confirm that it guards the service",
         ),
+        Row(
+            "service.migrate.wrong_node",
+            "migrate",
+            WRONG_NODE,
+            "migrate",
+            do=(NEW_REQUEST_ID,),
+            why="it was removed for a moment, and an earlier attempt may have moved it, so the LRM looks again",
+        ),
     ),
-    follow_row("relocate"),
-    *move_rows("relocate"),
+    *cold_move_rows("relocate"),
 )
 
 FREEZE_ROWS = (
@@ -595,19 +643,22 @@ FREEZE_ROWS = (
     Row("service.freeze.stay", "freeze", ALWAYS, "freeze"),
 )
 
+RECOVER = (ASSIGN_FOUND_NODE, RECORD_RELEASE)
+
 FENCE_ROWS = (
     Row(
         "service.fence.moved_live",
         "fence",
         FENCED & MAY_RUN_AT_TARGET,
         "new",
-        do=(ASSIGN_TARGET_NODE, RECORD_ARRIVAL),
+        do=(ASSIGN_TARGET_NODE, RECORD_RELEASE, RECORD_ARRIVAL),
         why="it no longer runs on its source; if it runs at all, it runs on its target",
     ),
     Row("service.fence.fenced", "fence", FENCED, "recovery", why="whatever ran on that node has ended"),
     Row("service.fence.wait", "fence", ALWAYS, "fence"),
-    Row("service.recovery.start", "recovery", NODE_FOUND & WANT_STARTED, "started", do=(ASSIGN_FOUND_NODE,)),
-    Row("service.recovery.stop", "recovery", NODE_FOUND, "request_stop", do=(ASSIGN_FOUND_NODE,)),
+    arrival_row("recovery", NODE_FOUND, *RECOVER),
+    Row("service.recovery.start", "recovery", NODE_FOUND & WANT_STARTED, "started", do=RECOVER),
+    Row("service.recovery.stop", "recovery", NODE_FOUND, "request_stop", do=RECOVER),
     Row("service.recovery.disabled", "recovery", WANT_DISABLED, "stopped"),
     Row("service.recovery.blocked", "recovery", ~BLOCKED_REPORTED, "recovery", do=(REPORT_BLOCKED, RECORD_BLOCKED)),
     Row(

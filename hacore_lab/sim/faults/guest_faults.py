@@ -1,0 +1,96 @@
+"""Sequences of faults that once ran a guest twice. Each needs a precise moment, which single random faults miss."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+
+from hacore.core.documents.schema import Resource
+from hacore_lab.sim.faults.workload import Workload
+from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.simulator import Simulator
+
+GUEST_SID = "guest:vm7"
+MAX_REMOVAL_S = 3.0
+"""A service that stays removed for longer could lose its record, and then nothing guards it."""
+MAX_CUT_S = 30.0
+
+
+class GuestFaults(Workload):
+    """Adds the kinds that move or start a guest without hacore, and that remove a service during its live move."""
+
+    def __init__(self, sim: Simulator, rng: Random) -> None:
+        super().__init__(sim, rng)
+        self.row_hooks: dict[str, Callable[[SimProcess], object]] = {}
+        """By row: what happens when it fires next."""
+        self.actions |= {
+            "outside_move": self._move_guest,
+            "unknown_holder": self._hide_holder,
+            "removed_move": self._remove_during_move,
+        }
+
+    def _run_guest_on(self, target: Node) -> str:
+        """Move a guest to the node and start it, as far as Proxmox VE and the assumption *Outside moves* allow.
+
+        Returns the guest, or "". The first call adds a guest to a cluster that has none.
+        """
+        sim, services = self.sim, self.sim.services
+        if not (guests := [sid for sid in self.operator.resources if sid.startswith("guest:")]):
+            self.operator.configure(GUEST_SID, Resource(self.rng.choice(self.operator.members)))
+            return ""
+        sid = self.rng.choice(guests)
+        record, source = sim.checker.read_records().get(sid), sim.nodes.get(services.owners.get(sid, ""))
+        if not (record and source and source.powered and target.powered and source.can_reach(target)):
+            return ""
+        is_excluded = target.name in {record["node"], *record.get("released_by", ())}
+        has_remains = source.has_remains(sid) or sid in source.pending_writes | services.cached_writes[source.name]
+        if is_excluded or has_remains or not services.move(source.name, sid):
+            return ""
+        services.owners[sid] = target.name
+        target.running.add(sid)
+        sim.checker.on_service_running(target, sid)
+        return sid
+
+    def _cut_for(self, name: str, duration_s: float, *_: SimProcess) -> None:
+        self.sim.cut(name)
+        self.sim.schedule(duration_s, partial(self.sim.heal, name))
+
+    def _move_guest(self) -> str:
+        name, duration_s = self._pick_node(), self.rng.uniform(0, MAX_CUT_S)
+        if not (sid := self._run_guest_on(self.sim.nodes[name])):
+            return ""
+        text = f"{sid} is moved to {name} without hacore, and runs there"
+        if self._flip_coin():
+            return text
+        self._cut_for(name, duration_s)
+        return f"{text}; {name} is cut off for {duration_s:.2f} s"
+
+    def _hide_holder(self) -> str:
+        """Let the guest's node fail before it reports the move, and cut the holder off when the guest is recovered."""
+        name, duration_s = self._pick_node(), self.rng.uniform(0, MAX_CUT_S)
+        if not (sid := self._run_guest_on(self.sim.nodes[name])):
+            return ""
+        self.row_hooks["service.fence.fenced"] = partial(self._cut_for, name, duration_s)
+        failure = self._switch_off(self.sim.checker.read_records()[sid]["node"], self.rng.uniform(10, 20))
+        return f"{sid} is moved to {name} without hacore; {failure}; {name} is cut off at the next recovery"
+
+    def _remove_during_move(self) -> str:
+        """Kill the LRM when a live move has just succeeded, and remove the service until the next LRM has refused."""
+
+        def remove(worker: SimProcess) -> None:
+            sid = worker.machine.job.sid
+            if (resource := self.operator.resources.get(sid)) is None:
+                return
+
+            def add_again(*_: SimProcess) -> None:
+                if sid not in self.operator.resources:
+                    self.operator.configure(sid, resource)
+
+            self.sim.schedule(0.0, partial(self.sim.kill, worker.root))
+            self.operator.configure(sid, None)
+            self.row_hooks["worker.begin.wrong_node"] = add_again
+            self.sim.schedule(MAX_REMOVAL_S, add_again)
+
+        self.row_hooks["worker.moving.done"] = remove
+        return f"{self._move_service('migrate')}; the next live move ends with a killed LRM, a removal and a new add"
