@@ -85,7 +85,7 @@ class SafetyChecker:
         if record is None:
             return True
         arrives = record["state"] in {"migrate", "fence"} and record.get("target") == node.name
-        frozen = record["state"] == "freeze" and record["node"] == node.name
+        frozen = record["state"] == "freeze" and (record["node"] == node.name or record.get("handed_over", False))
         is_holder = self.sim.services.owners.get(sid) == node.name != record["node"]
         return bool(arrives or frozen or is_holder or record["state"] == "new")
 

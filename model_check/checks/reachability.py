@@ -16,11 +16,8 @@ from model_check.models.master_plans import changes_record
 from model_check.models.properties import REACHABILITY_PROPERTIES
 from model_check.report.outcome import Check, Verdict
 
-NO_MANUAL_MOVES = "The model has no disarm in mode ignore, during which operators move services by hand."
 UNREACHABLE_ROWS = {
     "worker.begin.arrived": "Placement and commands always name another node than the service's own.",
-    "disarm.disarming.arm_after_moves": NO_MANUAL_MOVES,
-    "disarm.disarmed.arm_after_moves": NO_MANUAL_MOVES,
 }
 """Rows that fire in no configuration, and why."""
 

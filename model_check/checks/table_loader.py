@@ -13,7 +13,7 @@ from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 
 GUARD_SYNTAX = "write names of facts with & | ~ and parentheses, or 'always'"
-RETIRED_NAMES = frozenset({"PEER_SILENT"})
+RETIRED_NAMES = frozenset({"PEER_SILENT", "ADOPT_CONFIGURED_NODES"})
 """Facts and actions of the last release that have no meaning any more. A table that has one cannot be evaluated, so
 hacore's own takes its place, and the check of an upgrade covers only the other tables."""
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from hacore.core.protocol.table import Fact
-from hacore.core.protocol.tables import crm_table, lrm_table, service_table, worker_table
+from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED, crm_table, lrm_table, service_table, worker_table
 
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",
@@ -19,6 +19,9 @@ EVENTS = {
     "late_requests": "an LRM's publication or release takes effect after the LRM has given up waiting for it",
     "lease_extension": "an LRM without the store asks the CRMs to extend its lease; messages are delayed and lost",
     "joining": "nodes join and leave, so that locks list other peers; a listed CRM reports an expiry to the master",
+    "grace_period": "most nodes shut down and return, so that locks get a grace period, and expire on any clock",
+    "takeover": "the survivor of a pair reports that the lock of a node that was verified to be off has expired",
+    "late_watchdog_calls": "the watchdog multiplexer carries out a call after the LRM has given up waiting for it",
     "lrm_dies": "an LRM's process is killed while it guards services, and started again",
     "crm_dies": "a CRM's process is killed and started again",
     "crm_exits": "a CRM exits for a restart or a shutdown, or first stays for other nodes; crm_dies starts it again",
@@ -38,6 +41,7 @@ EVENTS = {
     "shutdown": "a node is shut down",
     "maintenance": "an operator requests maintenance, and ends it",
     "disarm": "an operator disarms the cluster, and arms it again",
+    "moves_by_hand": "a disarm may have the mode ignore, during which operators stop services and start them anywhere",
     "stop": "an operator requests that services be stopped, started or disabled",
     "move": "an operator or placement moves services, stopping them first",
     "live_migration": "services are moved while they run",
@@ -59,6 +63,7 @@ EVENT_BY_FACT = {
     lrm_table.RESET_NEEDED: "pending_writes",
     lrm_table.KILL_DUE: "time_passes",
     **dict.fromkeys((service_table.HELD_ELSEWHERE, service_table.FOLLOWED, service_table.REGISTERED), "outside_move"),
+    **dict.fromkeys((SERVICES_MAY_HAVE_MOVED, service_table.HANDED_OVER), "moves_by_hand"),
     **dict.fromkeys((lrm_table.STOP_DUE, lrm_table.STOPS_DONE), "shutdown"),
     **dict.fromkeys(
         (lrm_table.PEERS_KNOWN, lrm_table.PEERS_AGREED, lrm_table.UPKEEP_READY, crm_table.LEASE_REQUESTED),
@@ -503,6 +508,15 @@ DEFAULT_CONFIGS = (
         new_rows=("service.migrate.wrong_node",),
     ),
     _config(
+        "moved by hand",
+        "The cluster is disarmed in mode ignore, and an operator moves its service. Nothing fails.",
+        "disarm moves_by_hand",
+        faulty_nodes=0,
+        generations=1,
+        services_running=True,
+        new_rows=("service.freeze.hand_over", "service.freeze.take_back"),
+    ),
+    _config(
         "edited",
         "A service is moved while its configuration names another node, and ends in state error. Nothing fails.",
         "node_edited error_jobs move",
@@ -556,6 +570,27 @@ LONG_CONFIGS = (
         faulty_nodes=0,
         generations=1,
         new_rows=("service.request_start_balance.disarm",),
+    ),
+    _config(
+        "grace",
+        "As joining, with all answers; most nodes shut down and return, so that the lock gets a grace period.",
+        "time_passes suspect lease_extension joining grace_period",
+        nodes=1,
+        services_running=True,
+    ),
+    _config(
+        "taken over",
+        "One node, whose lock need not list the master. It is switched off, and a takeover reports that.",
+        "time_passes suspect lease_extension joining confirmed_off takeover",
+        nodes=1,
+        services_running=True,
+    ),
+    _config(
+        "late calls",
+        "As outage, with shorter timeouts; the LRM is killed, and its calls to the multiplexer take effect late.",
+        "time_passes suspect lease_extension lrm_dies late_watchdog_calls",
+        nodes=1,
+        services_running=True,
     ),
     _config(
         "steady beside",

@@ -10,6 +10,7 @@ from model_check.language.model import TIMER_OFF, TRUE, Context, Expr, Model, ev
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions, faults_allowed
+from model_check.models.late_calls import LateCalls
 from model_check.models.leases import Leases
 from model_check.models.lrm import JOB_KIND_BY_STATE, end_workers, forget_jobs, invalidate_lock_reads
 from model_check.models.master_plans import relies_on_lock
@@ -21,7 +22,7 @@ class Environment:
 
     def __init__(self, model: Model, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes) -> None:
         self.model, self.dims, self.config, self.episodes = model, dims, config, episodes
-        self.leases = Leases(dims, config)
+        self.leases, self.late_calls = Leases(dims, config), LateCalls(dims, config)
 
     def add_all(self) -> None:
         self.add_time()
@@ -30,9 +31,11 @@ class Environment:
         self.add_timing_changes()
         self.add_services()
         self.add_outside_moves()
+        self.add_moves_by_hand()
         self.add_operators()
         self.add_messages()
         self.leases.add_actions(self.model)
+        self.late_calls.add_actions(self.model)
         self.episodes.add_actions(self.model)
 
     def add_time(self) -> None:
@@ -86,6 +89,7 @@ class Environment:
         c.armed[n] = False
         c.orphaned[n] = False
         c.reset_at[n] = TIMER_OFF
+        self.late_calls.forget(c, n)
         c.requested_exit[n] = "none"
         c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & ~(c.node_of[s] == n)
         self._restart_lrm(c, n)
@@ -198,7 +202,7 @@ class Environment:
             """Move the service and run it on the node, or start it there again."""
             is_unanswered = (c.published_outcome[s] == "none") & (c.outcome[n, s] == "none")
             c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
-            c.when(every(self.dims.node, lambda k: ~c.pending_write[k, s]))
+            c.when(every(self.dims.node, lambda k: ~c.pending_write[k, s]), c.moved_to[s].is_none())
             c.holder[s] = ite(c.node_of[s] == n, None, n)
             c.runs[:, s] = lambda k: k == n
             c.startable_by_hand[s] = False
@@ -222,6 +226,26 @@ class Environment:
             self.model.add_action("world.holder_is_published", is_published, both)
         if self.config.has("outside_move") and self.config.has("mixed_types"):
             self.model.add_action("world.service_is_not_registered", has_other_type, {"s": self.dims.service})
+
+    def add_moves_by_hand(self) -> None:
+        """Let operators move the services that were handed over, as far as the assumption *Moves by hand* allows."""
+
+        def moves(c: Context, n: Expr, s: Expr) -> None:
+            """End the service wherever it runs, and start and configure it on the node, which may be its own."""
+
+            def is_left_alone(k: Expr) -> Expr:
+                is_idle: Expr = (c.worker[k, s] == "none") & ~c.job_pending[k, s] & ~c.kept[k, s]
+                return is_idle & ~c.pending_write[k, s]
+
+            c.when(c.handed_over[s], c.disarm.isin("disarming", "disarmed"), every(self.dims.node, is_left_alone))
+            c.moved_to[s] = n
+            c.holder[s] = None
+            c.runs[:, s] = lambda k: k == n
+
+        if self.config.has("moves_by_hand"):
+            self.model.add_action(
+                "world.service_is_moved_by_hand", moves, {"n": self.dims.node, "s": self.dims.service}
+            )
 
     def add_operators(self) -> None:
         node, service = {"n": self.dims.node}, {"s": self.dims.service}

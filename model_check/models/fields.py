@@ -50,6 +50,7 @@ class Dimensions:
     watchdog: Duration
     reset: Duration
     lock: Duration
+    grace: Duration
     other: Dimensions | None = None
     """The same with the durations of a second timing, if nodes may change theirs."""
 
@@ -62,12 +63,14 @@ class Dimensions:
             Duration("watchdog_s", config.watchdog),
             Duration("reset_s", config.reset),
             Duration("lock_ttl_s", config.lock),
+            Duration("reboot_s", 1),
         )
         other = replace(
             first,
             watchdog=Duration("other_watchdog_s", 1),
             reset=Duration("other_reset_s", 1),
             lock=Duration("other_lock_ttl_s", 2),
+            grace=Duration("other_reboot_s", 1),
         )
         return replace(first, other=other) if config.has("timing_change") else first
 
@@ -90,6 +93,10 @@ class Dimensions:
     def new_expiry(self, is_other: Expr) -> Expr:
         """The lock_ttl_s of the first or the other timing from now."""
         return self.in_timing(is_other, lambda timing: now_plus(timing.lock))
+
+    def add_grace(self, is_other: Expr, moment: Expr) -> Expr:
+        """The grace period of the first or the other timing after a moment."""
+        return self.in_timing(is_other, lambda timing: postpone(moment, timing.grace))
 
 
 def faults_allowed(dims: Dimensions, config: ModelConfig, n: Expr) -> Expr:
@@ -117,6 +124,7 @@ def build_fields(dims: Dimensions, config: ModelConfig, *versions: Mapping[str, 
         *_job_fields(dims, states("worker", "none")),
         *_store_fields(dims, config, states("service"), states("node"), states("disarm")),
         *_holder_fields(dims, config),
+        *_handover_fields(dims),
         *_manager_fields(dims, config, states("crm"), Enum("plan", ("none", *plans))),
     ]
 
@@ -129,7 +137,9 @@ def _lrm_fields(dims: Dimensions, lrm: Type) -> list[Field]:
         Field("pending_write", BOOL, both, False, "The node's kernel may still deliver a write of the killed service."),
         Field("reset_needed", BOOL, node, False, "The node has recorded that a kill may have left writes pending."),
         Field("armed", BOOL, node, False, "The watchdog multiplexer has a deadline of this node's LRM."),
-        Field("orphaned", BOOL, node, False, "The LRM process that set this deadline is gone: nothing moves it."),
+        Field("orphaned", BOOL, node, False, "The client that set this deadline has ended or disconnected."),
+        Field("late_deadline", Timer(dims.watchdog.ticks), node, 0, "The deadline of a call that has timed out."),
+        Field("late_close", BOOL, node, False, "A call that has timed out may still close the watchdog."),
         Field("nothing_left", BOOL, node, False, "The LRM has verified the end of what it has just killed."),
         Field("stray_start", BOOL, both, False, "A command unknown to the LRM may still start the service."),
         Field("reset_at", far, node, 0, "When everything on this node has ended at the latest: deadline + reset_s."),
@@ -258,6 +268,14 @@ def _holder_fields(dims: Dimensions, config: ModelConfig) -> list[Field]:
         Field("named_holder", node, one, None, "The holder that the published outcome names."),
         Field("released_early", BOOL, both, False, "The node has released the service without being fenced."),
         Field("followed", BOOL, one, False, "The record notes that the service was moved to its node without hacore."),
+    ]
+
+
+def _handover_fields(dims: Dimensions) -> list[Field]:
+    one, node = (dims.service,), Ref(dims.node, none=True)
+    return [
+        Field("handed_over", BOOL, one, False, "The record notes that operators may move the frozen service."),
+        Field("moved_to", node, one, None, "Where an operator has last started and configured such a service."),
     ]
 
 

@@ -26,6 +26,7 @@ from model_check.language.model import (
 from model_check.models.configs import ModelConfig
 from model_check.models.fault_episodes import FaultEpisodes
 from model_check.models.fields import RELEASE_MODES, Dimensions
+from model_check.models.late_calls import LateCalls
 from model_check.models.leases import Leases
 from model_check.models.master_plans import relies_on_lock
 from model_check.models.rows import (
@@ -125,7 +126,7 @@ class LrmSemantics:
 
     def __init__(self, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes) -> None:
         self.dims, self.config, self.episodes = dims, config, episodes
-        self.leases = Leases(dims, config)
+        self.leases, self.late_calls = Leases(dims, config), LateCalls(dims, config)
 
     def build(self) -> TableSemantics:
         return TableSemantics(
@@ -352,8 +353,13 @@ class LrmSemantics:
             protocol.KEEP_ALIVE: [
                 ActionOutcome("", self._keep_alive),
                 ActionOutcome(" (refused)", self._keep_alive_refused),
+                *self._list_timeouts(_time_out_keep_alive),
             ],
-            protocol.CLOSE_WATCHDOG: [ActionOutcome("", self._close), ActionOutcome(" (too late)", self._close_late)],
+            protocol.CLOSE_WATCHDOG: [
+                ActionOutcome("", self._close),
+                ActionOutcome(" (too late)", self._close_late),
+                *self._list_timeouts(self._time_out_close),
+            ],
             protocol.TAKE_LOCK: lock_outcomes,
             protocol.RENEW_LOCK: lock_outcomes,
             protocol.RELEASE_LOCK: [
@@ -385,7 +391,11 @@ class LrmSemantics:
             writers.append(ActionOutcome(" (fails, leaves writes)", partial(_kill_writers, kill=_kill_only_workers)))
         return {
             protocol.ASK_PEERS: [ActionOutcome("", self.leases.ask)],
-            protocol.EXTEND_DEADLINE: [ActionOutcome("", self._extend), ActionOutcome(" (refused)", self._not_extend)],
+            protocol.EXTEND_DEADLINE: [
+                ActionOutcome("", self._extend),
+                ActionOutcome(" (refused)", self._not_extend),
+                *self._list_timeouts(self._time_out_extension),
+            ],
             protocol.KILL_SERVICES: [ActionOutcome("", _kill), *failed_kill, *writers],
             protocol.END_ORPHANS: [ActionOutcome("", _end_orphans), ActionOutcome(" (fails)", _forget_kill)],
             protocol.RESUME_WATCHDOG: [
@@ -394,9 +404,25 @@ class LrmSemantics:
             ],
         }
 
+    def _list_timeouts(self, effect: Effect) -> list[ActionOutcome]:
+        return [ActionOutcome(" (timed out)", effect)] if self.late_calls.is_enabled else []
+
+    def _time_out_extension(self, c: Context, n: Expr) -> None:
+        c.when(is_ahead(c.asked_deadline[n]))
+        c.late_deadline[n] = c.asked_deadline[n]
+        self.leases.on_extension_timed_out(c, n)
+        self._not_extend(c, n)
+
+    def _time_out_close(self, c: Context, n: Expr) -> None:
+        """Disconnect, and continue as if the watchdog were closed."""
+        c.when(c.armed[n])
+        c.orphaned[n] = c.late_close[n] = True
+        self.leases.forget(c, n)
+
     def _extend(self, c: Context, n: Expr) -> None:
         c.when(self._deadline_movable(c, n), is_ahead(c.asked_deadline[n]))
         c.watchdog_accepted[n] = True
+        self.late_calls.forget(c, n)
         self.leases.extend(c, n)
         self.leases.close_request(c, n)
 
@@ -409,11 +435,17 @@ class LrmSemantics:
         c.when(c.orphaned[n], self.dims.is_deadline_ahead(c, n))
         c.orphaned[n] = False
         c.watchdog_accepted[n] = True
+        self.late_calls.forget(c, n)
         c.stray_start[n, :] = lambda s: c.stray_start[n, s] | (c.worker[n, s] != "none")
         end_workers(c, n)
 
     def _open(self, c: Context, n: Expr) -> None:
-        c.when(~c.armed[n])
+        if self.late_calls.is_enabled:  # a new connection can overtake the close of the old one
+            c.when(~c.armed[n] | c.late_close[n])
+            c.orphaned[n] = False
+        else:
+            c.when(~c.armed[n])
+        self.late_calls.forget(c, n)
         c.armed[n] = True
         c.reset_at[n] = self.dims.reset_after(c, n, self.dims.new_deadline(c, n))
         c.watchdog_accepted[n] = True
@@ -430,6 +462,7 @@ class LrmSemantics:
         c.when(self._deadline_movable(c, n), is_ahead(c.next_deadline[n]))
         c.reset_at[n] = self.dims.reset_after(c, n, c.next_deadline[n])
         c.watchdog_accepted[n] = True
+        self.late_calls.forget(c, n)
         self.leases.on_deadline_renewed(c, n)
         self.episodes.on_deadline_moved(c, n)
 
@@ -445,6 +478,7 @@ class LrmSemantics:
         c.when(self._deadline_movable(c, n) | ~c.armed[n])
         c.armed[n] = False
         c.reset_at[n] = TIMER_OFF
+        self.late_calls.forget(c, n)
         self.leases.forget(c, n)
 
     def _close_late(self, c: Context, n: Expr) -> None:
@@ -623,6 +657,12 @@ def _end_orphans(c: Context, n: Expr) -> None:
 
 def _forget_kill(c: Context, n: Expr) -> None:
     c.nothing_left[n] = False
+
+
+def _time_out_keep_alive(c: Context, n: Expr) -> None:
+    c.when(is_ahead(c.next_deadline[n]))
+    c.late_deadline[n] = c.next_deadline[n]
+    c.watchdog_accepted[n] = False
 
 
 def _grant(c: Context, n: Expr) -> None:

@@ -73,9 +73,6 @@ class MasterPlans:
         return lambda *_, **__: truth if self.config.has(event) else FALSE
 
     def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        def answered(*outcomes: str) -> Callable[..., Truth]:
-            return lambda c, s: c.published_outcome[s].isin(*outcomes)
-
         def mode(c: Context, s: Expr, *modes: str) -> Expr:
             return c.mode[c.node_of[s]].isin(*modes)
 
@@ -86,11 +83,11 @@ class MasterPlans:
         return {
             service_table.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
             service_table.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
-            service_table.SUCCEEDED: answered("success"),
-            service_table.START_FAILED: answered("failed", "wrong_node"),
-            service_table.WRONG_NODE: answered("wrong_node"),
-            service_table.FOUND_DOWN: answered("down"),
-            service_table.UNDETERMINED: answered("unknown"),
+            service_table.SUCCEEDED: _is_answered_with("success"),
+            service_table.START_FAILED: _is_answered_with("failed", "wrong_node"),
+            service_table.WRONG_NODE: _is_answered_with("wrong_node"),
+            service_table.FOUND_DOWN: _is_answered_with("down"),
+            service_table.UNDETERMINED: _is_answered_with("unknown"),
             service_table.HELD_ELSEWHERE: lambda c, s: ~c.named_holder[s].is_none(),
             service_table.REGISTERED: lambda c, s: c.registered[s],
             service_table.RELEASE_OUTDATED: lambda c, s: UNKNOWN,
@@ -100,10 +97,10 @@ class MasterPlans:
             service_table.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
             service_table.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
             service_table.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
-            service_table.STOP_FAILED: answered("stuck"),
+            service_table.STOP_FAILED: _is_answered_with("stuck"),
             service_table.CLEANUP_FAILED: self._if_allowed("stop_fails"),
             service_table.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
-            service_table.ANSWERED: answered(*OUTCOMES),
+            service_table.ANSWERED: _is_answered_with(*OUTCOMES),
             service_table.START_RECORDED: lambda c, s: UNKNOWN,
             service_table.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
             service_table.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
@@ -115,7 +112,8 @@ class MasterPlans:
             service_table.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
             service_table.NEW_RELEASE_REQUESTED: requests_release_again,
             service_table.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
-            SERVICES_MAY_HAVE_MOVED: lambda c, s: FALSE,
+            SERVICES_MAY_HAVE_MOVED: lambda c, s: UNKNOWN,
+            service_table.HANDED_OVER: lambda c, s: c.handed_over[s],
             service_table.REBALANCE: self._if_allowed("move"),
             service_table.BETTER_NODE_FOUND: self._if_allowed("move"),
             service_table.MOVE_PAUSED: self._if_allowed("stop_fails"),
@@ -156,7 +154,6 @@ class MasterPlans:
             disarm_table.ALL_RELEASED: lambda c: every(
                 self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
             ),
-            SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,
         }
 
     # ---------------------------------------------------------------------------------------------------- planning
@@ -198,7 +195,7 @@ class MasterPlans:
         if service_table.ASSIGN_FOUND_NODE in row.do:
             return c.node_state[given["d"]] == "online"
         if service_table.ADOPT_CONFIGURED_NODE in row.do:
-            return TRUE
+            return is_configured_on(c, given["s"], given["d"]) if row.state == "freeze" else TRUE
         return (c.node_state[given["d"]] == "online") & ~(c.node_of[given["s"]] == given["d"])
 
     # ----------------------------------------------------------------------------------------------------- writing
@@ -236,6 +233,8 @@ class MasterPlans:
         self._write_place(c, row, s, m)
         if self.config.has("outside_move"):
             self._write_holder(c, row, s, m)
+        if self.config.has("moves_by_hand"):
+            _write_handover(c, row, s)
         if service_table.WANT_STOP in row.do:
             c.requested_state[s] = "stopped"
 
@@ -260,10 +259,11 @@ class MasterPlans:
             c.holder[s] = ite(holder == node, None, holder)
         if service_table.RECORD_RELEASE in row.do and row.state not in {"fence", "recovery"}:
             c.released_early[old, s] = c.registered[s]
-        if service_table.ASSIGN_HOLDER in row.do:
+        if service_table.ASSIGN_HOLDER in row.do or service_table.RECORD_FOLLOWED in row.do:
             c.followed[s] = True
             # The master forgets the holder's power-off now, and any other CRM before it becomes master.
-            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (c.named_holder[s] != n)
+            found = c.named_holder[s] if service_table.ASSIGN_HOLDER in row.do else c.plan_destination[m]
+            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (found != n)
         elif row.target != row.state or node is not None:
             c.followed[s] = False
 
@@ -281,6 +281,23 @@ class MasterPlans:
         c.lock_unchanged[c.plan_node[m]] = False
         c.lock_untouched[:, c.plan_node[m]] = False
         c.late_valid[c.plan_node[m]] = c.late_valid[c.plan_node[m]] & (c.late_request[c.plan_node[m]] != "release")
+
+
+def _is_answered_with(*outcomes: str) -> Callable[..., Truth]:
+    return lambda c, s: c.published_outcome[s].isin(*outcomes)
+
+
+def is_configured_on(c: Context, s: Expr, n: Expr) -> Expr:
+    """Whether the configuration of a service that was handed over names this node."""
+    return ite(c.moved_to[s].is_none(), c.node_of[s] == n, c.moved_to[s] == n)
+
+
+def _write_handover(c: Context, row: Row, s: Expr) -> None:
+    if service_table.RECORD_HANDOVER in row.do:
+        c.handed_over[s] = True
+    elif row.state == "freeze" and row.target != "freeze":
+        c.handed_over[s] = False
+        c.moved_to[s] = None
 
 
 def _assigned_node(c: Context, row: Row, s: Expr, destination: Expr | None) -> Expr | None:
@@ -329,6 +346,7 @@ WRITING_ACTIONS = frozenset[Action](
         service_table.ADOPT_CONFIGURED_NODE,
         service_table.NEW_REQUEST_ID,
         service_table.ACKNOWLEDGE,
+        service_table.RECORD_HANDOVER,
         service_table.WANT_STOP,
         node_table.FREE_LOCK,
         disarm_table.SET_REQUEST,

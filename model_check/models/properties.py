@@ -27,7 +27,7 @@ class Property:
 
 def runs_managed(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, except after a move without hacore that its record has yet to follow."""
-    runs: Expr = c.runs[n, s] & (c.holder[s] != n)
+    runs: Expr = c.runs[n, s] & (c.holder[s] != n) & (c.moved_to[s] != n)
     return runs
 
 

@@ -63,17 +63,21 @@ def extra_actions(model: Model, *others: Model) -> list[Action]:
 
 
 def exclude_known_faults(model: Model, old: Mapping[str, Table]) -> None:
-    """Take the double runs of guests out of the model of version 0.2.0. They remain possible while it is master.
+    """Take the known double runs out of the model of version 0.2.0. They remain possible while it is master.
 
     That version decides about registered services as about all others, and gives up a live move that was refused.
+    It also thaws services that were handed over to operators.
     """
     if REGISTERED in old["service"].facts:
         return
 
     def restrict(action: Action) -> Action:
-        if action.name.removeprefix("crm.master.choose_changes ") not in UNGUARDED_ARRIVAL_ROWS:
-            return action
-        return replace(action, guards=(*action.guards, ~model.state().registered[_param(action, "s")]))
+        c, row = model.state(), action.name.removeprefix("crm.master.choose_changes ")
+        if row in UNGUARDED_ARRIVAL_ROWS:
+            return replace(action, guards=(*action.guards, ~c.registered[_param(action, "s")]))
+        if row.startswith("service.freeze."):
+            return replace(action, guards=(*action.guards, ~c.handed_over[_param(action, "s")]))
+        return action
 
     model.actions = [restrict(action) for action in model.actions if "service.migrate.wrong_node" not in action.name]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from hacore.core.protocol.tables import crm_table, lrm_table
@@ -48,6 +48,14 @@ def forget_guards(model: Model, rows: Mapping[str, object], field: str) -> None:
             model.actions[position] = replace(
                 action, guards=tuple(guard for guard in action.guards if not mentions(guard, field))
             )
+
+
+def drop_updates(model: Model, field: str, rows: Collection[str]) -> None:
+    """Let the actions of these rows leave a field unchanged."""
+    for position, action in enumerate(model.actions):
+        if action.row in rows:
+            kept = tuple(update for update in action.updates if update.field.name != field)
+            model.actions[position] = replace(action, updates=kept)
 
 
 def mentions(expr: Expr, field: str) -> bool:
@@ -145,6 +153,24 @@ def count_old_agreements(model: Model, dims: Dimensions) -> None:
         c.asked_deadline[n] = now_plus(dims.watchdog)
 
     add_effects(model, {"lrm.lost.ask_peers": ask})
+
+
+def ignore_grace_period(model: Model, _: Dimensions) -> None:
+    """Let an LRM extend its lease beyond the grace period of its lock."""
+    drop_updates(model, "limited", lrm_table.LRM.by_id)
+
+
+def report_without_power_off(model: Model, _: Dimensions) -> None:
+    """Let a takeover report the expiry of a lock, although its node may be on."""
+    model.actions = [
+        replace(action, guards=()) if action.name == "world.takeover_reports_expiry" else action
+        for action in model.actions
+    ]
+
+
+def close_for_any_client(model: Model, _: Dimensions) -> None:
+    """Let a close that has timed out remove the deadline of a later connection."""
+    drop_updates(model, "late_close", {row.id for row in lrm_table.LRM.rows if lrm_table.CLOSE_WATCHDOG not in row.do})
 
 
 def keep_rest_of_batch(model: Model, dims: Dimensions) -> None:

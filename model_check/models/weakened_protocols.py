@@ -24,13 +24,16 @@ from model_check.models.properties import add_safety
 from model_check.models.semantic_variants import (
     add_master_watchdog,
     bound_pauses,
+    close_for_any_client,
     count_old_agreements,
     deadline_from_keepalive,
     forget_unanswered_peers,
+    ignore_grace_period,
     ignore_missing_agreements,
     ignore_peer_list,
     keep_rest_of_batch,
     lose_renewals,
+    report_without_power_off,
     take_lock_unmarked,
     trust_agent_report,
 )
@@ -283,6 +286,7 @@ TWO_MASTERS_CONFIG = replace(
 LEASE_CONFIG = replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"lease_extension"}, watchdog=2, lock=3)
 JOINING_CONFIG = replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "unanswered"})
 PEER_JOINS_OR_LEAVES = "world.peer_joins_or_leaves m=0"
+MOST_NODES_DEPART = "world.most_nodes_depart_or_return"
 ASK_PEERS = lrm_steps(0, "lost", "ask_peers", "no_quorum")
 
 
@@ -311,6 +315,12 @@ def lease_protocol(
 def failed_renewal_steps(how: str) -> Script:
     return lrm_steps(0, "active", "done", "begin_round", f"renew_lock ({how})", "unconfirmed")
 
+
+ALONE_IN_LOCK: Script = (
+    *(PEER_JOINS_OR_LEAVES, *start_steps(0), *failed_renewal_steps("refused")),
+    *(*election_steps(0), *NODE_MARKED),
+)
+"""The lock of node 0 does not list the master, as in a pair. The node loses the store, and is marked."""
 
 WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
     WeakenedProtocol(
@@ -588,6 +598,46 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         ),
         LEASE_CONFIG,
         count_old_agreements,
+    ),
+    replace(
+        lease_protocol(
+            "lease.beyond_grace",
+            (
+                "An LRM extends its lease beyond the grace period, after which its lock expires on every clock.",
+                "relies on no request that was sent later than the grace period after the last confirmed renewal",
+            ),
+            (PEER_JOINS_OR_LEAVES, MOST_NODES_DEPART, *start_steps(0), *failed_renewal_steps("refused")),
+            replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "grace_period"}),
+            ignore_grace_period,
+        ),
+        possible_if="lock_ttl_s + reboot_s < 2 * watchdog_s + reset_s",
+    ),
+    WeakenedProtocol(
+        "takeover.unverified",
+        "A takeover reports that the lock of a silent node has expired, although that node extends its lease.",
+        "writes that report only for a revision of the lock after which the node was verified to be off",
+        (
+            *(*ALONE_IN_LOCK, *ASK_PEERS, "lrm.lost.extend n=0", "world.takeover_reports_expiry m=0 n=0"),
+            *(*LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        ),
+        "lock_ttl_s < 2 * watchdog_s + reset_s",
+        replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "takeover"}),
+        change_model=report_without_power_off,
+        prefix_length=len(ALONE_IN_LOCK),
+    ),
+    WeakenedProtocol(
+        "watchdog.late_close",
+        "A call to close the watchdog times out, and takes effect after the LRM has opened the watchdog again.",
+        "opens the watchdog with a new connection, and a close removes only the deadline of its own connection",
+        (
+            *lrm_steps(0, "wait", "needed", "arm", "take_lock (refused)", "refused (timed out)"),
+            *(*start_steps(0), "world.late_close_arrives n=0"),
+            *(*election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        ),
+        "always",
+        replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"late_watchdog_calls"}),
+        change_model=close_for_any_client,
+        broken_property="NodeGuarded",
     ),
     WeakenedProtocol(
         "kill.late_write",

@@ -53,6 +53,7 @@ SMALL_CONFIGS = (
     _config("move", "move", "lrm service worker crm", faulty_nodes=0),
     _config("live", "live_migration move", "lrm service worker crm", faulty_nodes=0),
     _config("moved outside", "outside_move move", "service", faulty_nodes=0),
+    _config("moved by hand", "disarm moves_by_hand", "service", faulty_nodes=0),
     _config("one in error", "stop stop_fails error_jobs", "lrm worker", nodes=1, faulty_nodes=0),
     _config("removed", "node_edited live_migration move lrm_dies", "service"),
     _config("edited", "node_edited move", "service worker", faulty_nodes=0),

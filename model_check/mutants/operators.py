@@ -9,7 +9,7 @@ from operator import and_
 
 from hacore.core.protocol.catalog import TABLES, flatten
 from hacore.core.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
-from hacore.core.protocol.tables.service_table import ASSIGN_HOLDER
+from hacore.core.protocol.tables.service_table import ASSIGN_HOLDER, HANDED_OVER
 from model_check.models import MODELLED_TABLES
 
 NEVER = ~ALWAYS
@@ -67,8 +67,9 @@ def _changed_rows(table: Table, row: Row) -> Iterator[tuple[str, str, Row]]:
             others = [other for other in parts if other is not part]
             yield "without", str(part), replace(row, guard=_conjunction(others) if others else ALWAYS)
             yield "with the opposite of", str(part), replace(row, guard=_conjunction([~part, *others]))
-    # The rows that follow a holder come first, so most of these mutants would otherwise lead to the same state.
-    ordinary = (other for other in table.by_state[row.state] if ASSIGN_HOLDER not in other.do)
+    # The rows for moves without hacore come first, so most of these mutants would otherwise lead to the same state.
+    rows = table.by_state[row.state]
+    ordinary = (other for other in rows if ASSIGN_HOLDER not in other.do and HANDED_OVER not in other.guard.facts())
     targets = (other.target for other in ordinary if other.target != row.target)
     for target in list(targets)[:1]:
         yield "leads to", target, replace(row, target=target)

@@ -59,6 +59,9 @@ REQUIRED_KILLS = (
     RequiredKill("service.relocate.registered: left out", "NodeGuarded", "moved outside"),
     RequiredKill("service.stopped.registered: left out", "OnePlace", "moved outside"),
     RequiredKill("service.new.lost: without REGISTERED", "OnePlace", "new, suspect"),
+    # A service that was handed over to operators is new afterwards, on the node that they have configured.
+    RequiredKill("service.freeze.take_back: left out", "NodeGuarded", "moved by hand"),
+    RequiredKill("service.freeze.take_back: does not ADOPT_CONFIGURED_NODE", "NodeGuarded", "moved by hand"),
     # Services that are frozen or in error are left alone.
     RequiredKill("worker.begin.error: left out", "ErrorUntouched", "one in error"),
     RequiredKill("lrm.active.stop: without SHUTDOWN_REQUESTED", "FrozenUntouched", "one restart"),

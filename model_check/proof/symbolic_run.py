@@ -160,6 +160,8 @@ class SymbolicRun:
                 return moment is EXPIRED or self._now > moment
             case "outlasts", moment:
                 return moment is not EXPIRED and self._until <= moment
+            case "no_later", one, other:
+                return one is EXPIRED or (other is not EXPIRED and one <= other)
             case "next", number:
                 return number + 1
             case "less", one, other:

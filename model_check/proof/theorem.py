@@ -62,7 +62,7 @@ ASSUMPTIONS = (
     Assumption(
         "Other starters",
         "Only hacore starts services, except that a newly configured service may already be running on its record's "
-        "node, and for outside moves.",
+        "node, and for outside moves and moves by hand.",
     ),
     Assumption(
         "Outside moves",
@@ -70,6 +70,12 @@ ASSUMPTIONS = (
         "nothing behind. Without hacore, it may be moved to and started on any node but two: one from which it was "
         "recovered and whose release still counts, and its record's node, unless hacore has just chosen that. Until "
         "its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and OnePlace.",
+    ),
+    Assumption(
+        "Moves by hand",
+        "Once the cluster is disarmed in mode ignore, an operator starts a frozen service only after it has ended "
+        "everywhere and its LRM has left it alone, and configures that node before arming. Until its record follows, "
+        "it is exempt from NodeGuarded and OnePlace.",
     ),
     Assumption(
         "Daemons",

@@ -24,7 +24,7 @@ from model_check.proof.symbolic_run import SymbolicRun, SymbolicStep, Value
 ALWAYS, IMPOSSIBLE = "always", "impossible"
 DEFAULT_TIMING = Timing()
 PREFERRED_DURATIONS = {
-    name: Fraction(str(getattr(DEFAULT_TIMING, name))) for name in ("watchdog_s", "reset_s", "lock_ttl_s")
+    name: Fraction(str(getattr(DEFAULT_TIMING, name))) for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")
 }
 PREFERRED_DURATIONS |= {f"manager_{name}": PREFERRED_DURATIONS[name] for name in ("watchdog_s", "lock_ttl_s")}
 PREFERRED_DURATIONS |= {

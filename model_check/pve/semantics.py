@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.core.protocol.table import Action, Fact, Table
-from hacore.core.protocol.tables import lrm_table
+from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED, lrm_table
 from hacore.core.protocol.tables.service_table import NEW_REQUEST_ID
-from model_check.language.model import TRUE, Context, Expr, every, some
+from model_check.language.model import FALSE, TRUE, Context, Expr, every, some
 from model_check.models import build_cluster_model
 from model_check.models.lrm import LrmSemantics, involves_node
 from model_check.models.master_plans import MasterPlans
@@ -66,6 +66,7 @@ class PveMasterPlans(MasterPlans):
     def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
         return super()._disarm_facts() | {
             substitution.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
+            SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,  # no configuration of these tables has moves by hand
             substitution.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
         }
 

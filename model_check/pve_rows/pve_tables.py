@@ -9,6 +9,7 @@ from hacore.core.protocol.tables import (
     GRANTED,
     MAINTENANCE_REQUESTED,
     QUORATE,
+    SERVICES_MAY_HAVE_MOVED,
     crm_table,
     disarm_table,
     lrm_table,
@@ -402,6 +403,12 @@ def _list_disarm_rows(state: str) -> tuple[Row, Row]:
     )
 
 
+def _list_arm_rows(state: str) -> tuple[Row, Row]:
+    """Return the rows that end a disarm. After mode ignore, each record gets its configured node, and nothing else."""
+    arm, adopt = disarm_table.DISARM.by_id[f"disarm.{state}.arm"], substitution.ADOPT_CONFIGURED_NODES
+    return Row(f"{arm.id}_after_moves", state, arm.guard & SERVICES_MAY_HAVE_MOVED, "armed", do=(adopt, *arm.do)), arm
+
+
 SERVICE_SUBSTITUTIONS = (
     Substitution(
         "new assumed stopped",
@@ -436,6 +443,11 @@ SERVICE_SUBSTITUTIONS = (
         "ignore mode without freeze",
         "While a disarm is deferred, only moves and recoveries in progress continue. A disarm in mode ignore freezes "
         "no services.",
+        {
+            "service.freeze.hand_over": (),
+            "service.freeze.take_back": (),
+            **{f"disarm.{state}.arm": _list_arm_rows(state) for state in ("disarming", "disarmed")},
+        },
         first_rows=tuple(row for state in (*_FREEZABLE_STATES, "freeze", "error") for row in _list_disarm_rows(state)),
     ),
     Substitution(

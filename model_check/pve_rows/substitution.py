@@ -79,6 +79,9 @@ PREFERRED_NODE_FOUND = Fact(
 )
 
 CHOOSE_ANY_JOB = Action("CHOOSE_ANY_JOB", Scope.LOCAL, "Remember the job that has waited longest, whatever it is.")
+ADOPT_CONFIGURED_NODES = Action(
+    "ADOPT_CONFIGURED_NODES", Scope.LOCAL, "Each record's node is the one that the resources document names."
+)
 KEEP_COMMAND = Action("KEEP_COMMAND", Scope.LOCAL, "The pending command stays in the record for the next round.")
 DROP_COMMAND = Action("DROP_COMMAND", Scope.LOCAL, "A pending command is dropped.")
 WITHOUT_EVENT = Action("WITHOUT_EVENT", Scope.LOCAL, "No event reports this change of state.")

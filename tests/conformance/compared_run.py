@@ -69,6 +69,8 @@ class Monitors:
     def __init__(self, sim: Simulator, comparison: Comparison) -> None:
         self.run = ModelRun(sim, comparison)
         self.by_process: dict[SimProcess | None, Monitor] = {}
+        self._last_lrms: dict[str, LrmMonitor] = {}
+        """By node. The calls of an LRM can outlast it."""
         self._spawn, self._commit = sim.spawn, sim.commit
         vars(sim).update(spawn=self._spawn_monitored, commit=self._commit_monitored)
         sim.observers.append(self)
@@ -77,6 +79,8 @@ class Monitors:
         if process.kind not in MONITORS:
             return
         monitor = self.by_process[process] = MONITORS[process.kind](self.run, process)
+        if isinstance(monitor, LrmMonitor):
+            self._last_lrms[monitor.n] = monitor
         step = process.machine.step
 
         def take_step() -> RequestGenerator[Row]:
@@ -93,6 +97,8 @@ class Monitors:
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if monitor := self.by_process.get(process):
             monitor.on_answer(request, answer)
+        elif process.kind == "mux" and process.node.name in self._last_lrms:
+            self._last_lrms[process.node.name].on_multiplexer_answer(process, request, answer)
 
     def on_node_off(self, node: Node, reason: str) -> None:
         """Do nothing: the model's memory of a daemon is cleared when the next one starts."""

@@ -66,7 +66,9 @@ _build_tree = cache(lambda table, state: build_tree(TABLES[table].by_state[state
 
 def _map_requests(round_state: RoundState) -> Values:
     states = {sid: round_state.get_requested_state(sid) for sid in (*round_state.resources, *round_state.due_stops)}
+    handed_over = [s for s, record in round_state.status.services.items() if record.handed_over]
     return {
+        "moved_to": {(s,): round_state.resources[s].node for s in handed_over if s in round_state.resources},
         "requested_state": {(s,): state for s, state in states.items()},
         "maintenance_requested": {(n,): True for n in round_state.status.maintenance},
     }
@@ -125,6 +127,7 @@ class CrmMonitor(Monitor):
             **place((n, self.m), count_end=max(end_s, self._count_ends.get(n, end_s))),
             **place((n, self.m), listed=is_listed(self.m, lock.get("peers"))),
             **place((n,), expiry_reported=any(report.get(n) == revision for report in reports)),
+            **place((n,), has_grace="grace_s" in lock, grace_end=end_s + lock.get("grace_s", 0.0)),
         }
 
     def begin_step(self, fired: RowFired) -> Step:

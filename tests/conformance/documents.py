@@ -66,6 +66,7 @@ class DocumentMapper:
             "named_holder": {(s,): lrms[it.node].holders.get(it.request_id) for s, it in records},
             "registered": {(s,): s.startswith("guest:") for s in {*status.services, *resources_of(snapshot)}},
             "followed": {(s,): record.followed for s, record in records},
+            "handed_over": {(s,): record.handed_over for s, record in records},
             "requested_state": {(s,): resource.state for s, resource in resources_of(snapshot).items()},
         }
 

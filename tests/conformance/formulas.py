@@ -117,6 +117,7 @@ def _compile(formula: Expr) -> _Function:
         "ite": lambda state, at: parts[1](state, at) if parts[0](state, at) else parts[2](state, at),
         "equal": lambda state, at: parts[0](state, at) == parts[1](state, at),
         "less": lambda state, at: parts[0](state, at) < parts[1](state, at),
+        "no_later": lambda state, at: parts[0](state, at) <= parts[1](state, at),
         "next": lambda state, at: parts[0](state, at) + 1,
         "some": lambda state, at: any(parts[1](state, each) for each in state.bind_each(args[0], at)),
         "every": lambda state, at: all(parts[1](state, each) for each in state.bind_each(args[0], at)),

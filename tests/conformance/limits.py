@@ -2,29 +2,14 @@
 
 from __future__ import annotations
 
-from hacore.core.protocol.requests import NO_ANSWER
 from tests.conformance.comparison import Difference, Disagreement
-
-
-def _is_unanswered(found: Disagreement) -> bool:
-    return NO_ANSWER in found.monitor.watchdog_answers
 
 
 def _has_arriving_service(found: Disagreement) -> bool:
     return found.binding["n"] in found.state.values["target"].values()
 
 
-def _is_grace_over(found: Disagreement) -> bool:
-    grace_s = found.monitor.read.get_lock(found.binding["n"]).get("grace_s")
-    return bool(grace_s and found.state.now_s > found.get("count_end") + grace_s)
-
-
 DIFFERENCES = (
-    Difference(
-        r"crm\.master\.fence needs count_end, .*",
-        "After most nodes have shut down, a lock also expires on unlisted clocks. The model has no such grace period.",
-        _is_grace_over,
-    ),
     Difference(
         r"crm\.master\.choose_power_off needs lock_untouched, power_off",
         "A master repeats a power-off that has failed. In the model, the first request stays open instead.",
@@ -54,19 +39,9 @@ DIFFERENCES = (
         lambda found: found.get("worker_job") == "halt",
     ),
     Difference(
-        r"lrm\.\S+ \((refused|too late)\)(: (reset_at|armed|orphaned) is| needs armed,) .*",
-        "The multiplexer may carry out a call that has timed out, even during the next call. In the model, each "
-        "call is answered.",
-        _is_unanswered,
-    ),
-    Difference(
         r"lrm\.\w+\.publish \(late\) needs mode_to_publish"
         r"|world\.late_publication_arrives( needs late_request|: published_outcome is .*)",
         "A late publication also has outcomes. In the model it has only a new mode.",
-    ),
-    Difference(
-        r"\w+\.SERVICES_MAY_HAVE_MOVED is True|the model has no step for disarm\.\w+\.arm_after_moves",
-        "The model has no disarm during which operators may move services.",
     ),
 )
 """Steps of the code that the model lacks, so that the proof does not cover them."""
@@ -85,7 +60,8 @@ OPEN_FACTS = {
         lrm.POLICY_FREEZE lrm.POLICY_MIGRATE crm.RESTART_REQUESTED crm.SHUTDOWN_REQUESTED worker.RESTART_DUE
         service.REBALANCE service.STOP_REQUESTED service.MIGRATE_REQUESTED service.RELOCATE_REQUESTED
         service.LIVE_MIGRATABLE service.FENCE_IF_STUCK service.CONFIGURED_ELSEWHERE service.CHANGE_HELD_BACK
-        service.STOP_CHOSEN node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND worker.ASSIGNED_HERE""",
+        service.STOP_CHOSEN service.SERVICES_MAY_HAVE_MOVED node.MEMBER disarm.DISARM_COMMAND disarm.ARM_COMMAND
+        worker.ASSIGNED_HERE""",
     "Placement may choose any online node.": "service.BETTER_NODE_FOUND service.NODE_FOUND service.LACKS_ROOM",
     "The model has no defects, and no locks on services.": """
         lrm.WATCHDOG_DEFECT worker.BROKEN worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
@@ -101,29 +77,23 @@ CONSTANT_FACTS = {
     "Only a late publication can find its document changed, and late_valid is compared then.": "lrm.STATUS_UNCHANGED",
     "The model lets a CRM take the manager lock at any time.": "crm.MANAGER_LOCK_SEEN",
     "No row chooses the service's own node as its target.": "worker.AT_TARGET",
-    "See DIFFERENCES.": "service.SERVICES_MAY_HAVE_MOVED disarm.SERVICES_MAY_HAVE_MOVED",
 }
 """By reason: the facts that have one value in the model. They are compared, but need not be seen with both values."""
 
 UNCOMPARED_FIELDS = {
     "The model's actions keep the field, and a later fact or step that reads it is compared.": """
         next_deadline mode_to_publish kept agreed plan plan_node plan_service plan_destination read_generation
-        late_request late_checked late_renewal late_listed""",
+        late_request late_checked late_renewal late_listed late_grace""",
     "The monitor derives the field from revisions or request ids when a formula reads it.": """
         lock_unchanged token_current documents_unchanged seen_lock_unchanged lock_untouched late_valid
         worker_current""",
     "The field is an input, which the model's environment may change at any time.": """
-        requested_exit maintenance_requested requested_state joined requester passed_over""",
+        requested_exit maintenance_requested requested_state joined grace_due requester passed_over moved_to""",
     "Each formula gets the real durations of its node instead.": "other_timing other_lifetime late_other_lifetime",
     "No daemon can observe the field.": "pending_write stray_start startable_by_hand stale_write holder",
     "Only weakened rows, or the environment, set the field.": "released_early registered",
 }
 """By reason: the fields for which no write of the model is compared with a real value."""
-
-UNCOMPARED_ACTIONS = {
-    "The model leaves out its rows: see DIFFERENCES.": "ADOPT_CONFIGURED_NODES",
-}
-"""By reason: the actions of the tables that occur in no compared step."""
 
 
 def list_names(by_reason: dict[str, str]) -> set[str]:

@@ -79,7 +79,7 @@ class Monitor:
         self.run, self.process, self.machine, self.node = run, process, process.machine, process.node
         self.formulas, self.table = load_formulas(), process.machine.table
         timing = run.sim.timings[self.node.name]
-        self.durations_s = {name: getattr(timing, name) for name in ("watchdog_s", "reset_s", "lock_ttl_s")}
+        self.durations_s = {name: getattr(timing, name) for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")}
         self.read = run.mapper.map(Snapshot({}, 0))
         self.is_read_fresh = False
         self.now_s = self.read_clock()

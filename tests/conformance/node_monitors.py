@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections import deque
 from dataclasses import replace
+from math import inf
 from typing import Any
 
 from hacore.core.documents.schema import lrm_key
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import (
+    NO_ANSWER,
     Accepted,
     CloseWatchdog,
     CollectOutcomes,
@@ -16,6 +17,7 @@ from hacore.core.protocol.requests import (
     Job,
     KeepAlive,
     KillServices,
+    Message,
     OpenWatchdog,
     Outcome,
     Probe,
@@ -24,6 +26,7 @@ from hacore.core.protocol.requests import (
     Request,
     ResumeWatchdog,
     RowFired,
+    SaveDeadlines,
     Spawn,
 )
 from hacore.core.protocol.tables import lrm_table as protocol
@@ -48,6 +51,11 @@ LATE_ARRIVALS = {
     protocol.RELEASE_LOCK: "world.late_release_arrives",
     protocol.PUBLISH: "world.late_publication_arrives",
 }
+LATE_CALL_ARRIVALS = {
+    "open": "world.late_open_arrives",
+    "keepalive": "world.late_deadline_arrives",
+    "close": "world.late_close_arrives",
+}
 
 
 def name_job(job: Job) -> str:
@@ -68,20 +76,39 @@ class LrmMonitor(Monitor):
         """The unpublished outcomes by request id, as of the last step."""
         self._stopped: set[str] = set()
         """The services that were stopped for the shutdown, as of the last step."""
-        self.watchdog_answers: deque[Any] = deque(maxlen=2)
-        """To its last two calls, because a call that has timed out may take effect during the next one."""
+        self._old_deadlines = dict(self.node.saved_deadlines)
+        """Those of the multiplexer, before it has received its last message."""
         self.apply_event("world.lrm_dies")
 
     def on_answer(self, request: Request[Any], answer: Any) -> None:
         super().on_answer(request, answer)
         if isinstance(request, Spawn):
             self.jobs[request.job.sid] = request.job
-        elif isinstance(request, WATCHDOG_CALLS):
-            self.watchdog_answers.append(answer)
         elif isinstance(request, KillServices):
             self.jobs.clear()
         elif isinstance(request, CollectOutcomes):
             self._collected += [(self.jobs.pop(outcome.sid), outcome) for outcome in answer if outcome.request_id]
+
+    def on_multiplexer_answer(self, mux: SimProcess, request: Request[Any], answer: Any) -> None:
+        """Follow the multiplexer, which may carry out a call that has timed out, even during the next call."""
+        connection = self.process.connection
+        if isinstance(answer, Message):
+            self._old_deadlines = dict(self.node.saved_deadlines)
+            if self.step and connection and connection.number == answer.client:
+                self.step.state = self.step.state.change(self._map_watchdog())
+        elif isinstance(request, SaveDeadlines) and mux.machine.message.verb in LATE_CALL_ARRIVALS:
+            self._compare_arrival(mux.machine.message, mux.machine.now_s)
+
+    def _compare_arrival(self, call: Message, now_s: float) -> None:
+        """Compare the effect of any call with that of a late one. In the model, a crash stands for a second client."""
+        if {*self._old_deadlines, *self.node.saved_deadlines} != {call.client}:
+            return
+        late = place((self.n,), late_deadline=call.deadline_s, late_close=call.verb == "close")
+        if call.verb == "open":
+            now_s = call.deadline_s - self.durations_s["watchdog_s"]
+        state = replace(self.make_state(self._map_deadlines(self._old_deadlines) | late, self.read), now_s=now_s)
+        action = self.formulas.actions[LATE_CALL_ARRIVALS[call.verb]]
+        self.compare([action], state, self.binding, self._map_deadlines(self.node.saved_deadlines))
 
     def map_inputs(self) -> Values:
         signals = self.machine.signals
@@ -95,8 +122,17 @@ class LrmMonitor(Monitor):
     def _map_watchdog(self) -> Values:
         deadlines, connection = self.node.saved_deadlines, self.process.connection
         is_client = connection is not None and connection.number in deadlines
+        return self._map_deadlines(deadlines) | place((self.n,), orphaned=bool(deadlines) and not is_client)
+
+    def _map_deadlines(self, deadlines: dict[int, float]) -> Values:
         reset_at = max(deadlines.values(), default=NO_TIME) + self.durations_s["reset_s"]
-        return place((self.n,), armed=bool(deadlines), orphaned=bool(deadlines) and not is_client, reset_at=reset_at)
+        return place((self.n,), armed=bool(deadlines), reset_at=reset_at)
+
+    def _map_timeout(self, step: Step, call: Request[Any]) -> Values:
+        """Return what a call without an answer may still do. :meth:`_compare_arrival` compares what it does."""
+        if isinstance(call, KeepAlive) and call.deadline_s > step.state.now_s:
+            return place((self.n,), late_deadline=call.deadline_s)
+        return place((self.n,), late_close=True) if isinstance(call, CloseWatchdog) else {}
 
     def _map_jobs(self) -> Values:
         n, sids = self.n, self.read.request_ids
@@ -150,15 +186,17 @@ class LrmMonitor(Monitor):
             step.state = step.state.change(
                 {"passed_over": {(self.n, s): s not in chosen for s in self.read.request_ids}}
             )
-        if isinstance(step.find(*WATCHDOG_CALLS)[1], Refused):  # the deadline may have passed during the call
+        answer = step.find(*WATCHDOG_CALLS)[1]
+        if isinstance(answer, Refused) and answer != NO_ANSWER:  # the deadline may have passed during the call
             step.state = replace(step.state, now_s=self.read_clock())
         super().compare_results(step)
 
     def _map_peers(self, step: Step) -> Values:
-        """Return the peers that the LRM has selected for its lock request. The model allows any."""
+        """Return the peers and the grace period that the LRM has selected for its request. The model allows any."""
         if step.payload is None:
-            step.payload = self.machine.lease._peers
-        return {"joined": {(m,): is_listed(m, step.payload) for m in self.run.sim.nodes}}
+            step.payload = self.machine.lease._peers, self.machine.lease._selection.grace_s
+        peers, grace_s = step.payload
+        return {"joined": {(m,): is_listed(m, peers) for m in self.run.sim.nodes}, **place((), grace_due=grace_s > 0)}
 
     def map_results(self, step: Step) -> Values:
         if not step.row.do:
@@ -191,7 +229,10 @@ class LrmMonitor(Monitor):
         deadline = NO_TIME if extension.asked_s is None else extension.asked_s + self.durations_s["watchdog_s"]
         real = place((self.n,), asked=extension.asked_s is not None, asked_deadline=deadline)
         if extension.needed:  # otherwise the LRM extends no lease
-            real |= place((self.n,), peers_known=True)
+            real |= place((self.n,), peers_known=True, limited=extension._grace_s < inf)
+            if extension._grace_s < inf:
+                last_s = extension._renewed_s + extension._grace_s + self.durations_s["watchdog_s"]
+                real |= place((self.n,), last_deadline=last_s)
             real["needed"] = {(self.n, m): m in extension.needed for m in self.run.sim.nodes}
         return real
 
@@ -200,7 +241,7 @@ class LrmMonitor(Monitor):
         at, effect, real = (self.n,), step.row.effect, Values()
         request, answer = step.find(*WATCHDOG_CALLS)
         if request or effect in WATCHDOG_ACTIONS:
-            real |= self._map_watchdog()
+            real |= self._map_timeout(step, request) if answer == NO_ANSWER else self._map_watchdog()
             if effect != protocol.CLOSE_WATCHDOG:
                 real |= place(at, watchdog_accepted=isinstance(answer, Accepted))
         if effect in {*LOCK_REQUESTS, protocol.PUBLISH}:
@@ -223,7 +264,10 @@ class LrmMonitor(Monitor):
     def compare_write(self, step: Step, before: Documents, after: Documents) -> None:
         real, lock, effect = dict(after.values), after.get_lock(self.n), step.row.effect
         if effect in LOCK_REQUESTS:
-            real |= place((self.n,), lock_expiry=step.state.now_s + lock["lifetime_s"])
+            expiry_s = step.state.now_s + lock["lifetime_s"]
+            real |= place((self.n,), lock_expiry=expiry_s, has_grace="grace_s" in lock)
+            if "grace_s" in lock:
+                real |= place((self.n,), grace_end=expiry_s + lock["grace_s"])
             real["listed"] = {(self.n, m): is_listed(m, lock.get("peers")) for m in self.run.sim.nodes}
         if effect == protocol.PUBLISH:  # in the model, the environment adds it to an outcome
             del real["named_holder"]

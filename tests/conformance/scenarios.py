@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.daemons.takeover import confirm_others_off
+from hacore.core.documents.schema import PAIR_KEY, SETTINGS, Resource
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
 from hacore.core.protocol.requests import PowerOutcome
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.node_links import fencing_setting
 from tests.conformance.compared_run import Monitors
 from tests.conformance.comparison import Comparison
+from tests.conformance.formulas import place
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 
 SID = "guest:1"
@@ -25,7 +27,7 @@ class ComparedCluster(SimulatedCluster):
         super().__init__(SID, timing=TIMING)
 
     def start(self) -> None:
-        Monitors(self.sim, self.comparison)
+        self.monitors = Monitors(self.sim, self.comparison)
         super().start()
 
     def await_state(self, state: str) -> None:
@@ -123,6 +125,14 @@ def stop_without_multiplexer(cluster: ComparedCluster) -> None:
     cluster.await_event("service_stopping")
     sim.services.hanging.clear()
     cluster.await_event("service_stopped")
+
+
+def move_by_hand(cluster: ComparedCluster) -> None:
+    cluster.operator.give_command("disarm-ha ignore")
+    cluster.await_event("disarmed")
+    cluster.operator.change_service(SID, "manual-migrate", "n2")
+    cluster.operator.give_command("arm-ha")
+    cluster.await_event("service_started")
 
 
 def refuse_moves(cluster: ComparedCluster) -> None:
@@ -250,11 +260,60 @@ def await_expiry_report(cluster: ComparedCluster) -> None:
     cluster.await_event("service_recovered")
 
 
-def outlast_grace_period(cluster: ComparedCluster) -> None:
+def report_expiry_at_takeover(cluster: ComparedCluster) -> None:
+    """The lock lists only its own node, as in a pair. The master has the takeover's report, but no confirmation."""
+    sim, report = cluster.sim, expiry_key("n1")
+    sim.write(PAIR_KEY, True)
+    cluster.wait_until(30, lambda: sim.store[LOCK].value["peers"] == ["n1"])
+    sim.power_off("n1", "power")
+    cluster.await_state("fence")
+    sim.write(report, confirm_others_off(sim.store.read(("",)), "n2")[report])
+    master = cluster.monitors.by_process[cluster.get_daemon(cluster.operator.find_master(), "crm")]
+    verified = place(("n2", "n1"), power_off="verified", lock_untouched=True)
+    real = place(("n1",), expiry_reported=sim.store[report].value == {"n1": sim.store[LOCK].revision})
+    action = master.formulas.actions["world.takeover_reports_expiry"]
+    master.compare([action], master.make_state(verified, master.read), {"m": "n2", "n": "n1"}, real)
+    cluster.await_event("service_recovered")
+
+
+def pause_multiplexer(cluster: ComparedCluster) -> None:
+    """Calls time out and take effect later: an open, a renewed and an extended deadline, and a close."""
+    sim, pause_s = cluster.sim, 1.5 * TIMING.call_timeout_s
+
+    def delay_next(node: str, verb: str) -> None:
+        mux = cluster.get_daemon(node, "mux")
+        cluster.wait_until(90, lambda: any(message.verb == verb for message in mux.messages))
+        sim.pause(mux, pause_s)
+        sim.run(2 * pause_s)
+
+    cluster.operator.configure("ct:2", Resource("n2"))
+    delay_next("n2", "open")
+    delay_next("n1", "keepalive")
+    sim.nodes["n1"].store_fails = True
+    cluster.await_event("lease_extended")
+    delay_next("n1", "keepalive")
+    sim.nodes["n1"].store_fails = False
+    cluster.operator.give_command("disarm-ha freeze")
+    delay_next("n2", "close")
+
+
+def shut_down_others(cluster: ComparedCluster) -> None:
     sim = cluster.sim
     sim.shut_down("n2", "shutdown")
     sim.shut_down("n3", "shutdown")
     cluster.wait_until(60, lambda: not (sim.nodes["n2"].powered or sim.nodes["n3"].powered))
+
+
+def extend_until_grace_ends(cluster: ComparedCluster) -> None:
+    shut_down_others(cluster)
+    cluster.wait_until(30, lambda: "grace_s" in cluster.sim.store[LOCK].value)
+    cluster.sim.nodes["n1"].store_fails = True
+    cluster.wait_until(2 * TIMING.reboot_s, lambda: SID not in cluster.sim.nodes["n1"].running)
+
+
+def outlast_grace_period(cluster: ComparedCluster) -> None:
+    sim = cluster.sim
+    shut_down_others(cluster)
     sim.power_off("n1", "power")
     sim.boot("n2")
     cluster.await_event("service_recovered")
@@ -299,6 +358,7 @@ SCENARIOS = (
     migrate_to_unguarded_node,
     shut_down_target,
     stop_without_multiplexer,
+    move_by_hand,
     refuse_moves,
     lose_node_in_maintenance,
     give_up_drain,
@@ -313,6 +373,9 @@ SCENARIOS = (
     answer_earlier_power_off,
     repeat_power_off,
     await_expiry_report,
+    report_expiry_at_takeover,
+    pause_multiplexer,
+    extend_until_grace_ends,
     outlast_grace_period,
     follow_to_lost_node,
     recover_stopped_guest,

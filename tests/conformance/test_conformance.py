@@ -19,7 +19,6 @@ from tests.conformance.limits import (
     CONSTANT_FACTS,
     DIFFERENCES,
     OPEN_FACTS,
-    UNCOMPARED_ACTIONS,
     UNCOMPARED_FIELDS,
     list_names,
 )
@@ -68,10 +67,10 @@ def test_each_field_is_compared_or_listed(compared: Comparison) -> None:
 
 
 @pytest.mark.slow
-def test_each_action_is_compared_or_listed(compared: Comparison) -> None:
+def test_each_action_is_compared(compared: Comparison) -> None:
     rows = [row for table in load_formulas().semantics for row in TABLES[table].rows]
     seen = {action.name for row in rows if row.id in compared.rows for action in row.do}
-    assert {action.name for row in rows for action in row.do} - seen == list_names(UNCOMPARED_ACTIONS)
+    assert {action.name for row in rows for action in row.do} - seen == set()
 
 
 @pytest.mark.slow

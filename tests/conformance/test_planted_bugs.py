@@ -13,6 +13,8 @@ from hacore.core.daemons.crm import Crm, NodeWatch, PowerOffs
 from hacore.core.daemons.job_queue import Backlog
 from hacore.core.daemons.leases import Lease, LeaseExtension
 from hacore.core.daemons.lrm import Lrm, Publication
+from hacore.core.daemons.takeover import confirm_others_off
+from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.manager import services
 from hacore.core.protocol.locks import ChangeTracker
@@ -55,6 +57,34 @@ BUGS = {
         "",
         "crm.master.fence needs count_end, expiry_reported",
         scenarios.await_expiry_report,
+    ),
+    "takeover reports another revision": PlantedBug(
+        confirm_others_off,
+        "{other: revision}",
+        "{other: revision + 1}",
+        "takeover_reports_expiry: expiry_reported is False",
+        scenarios.report_expiry_at_takeover,
+    ),
+    "grace period is not awaited": PlantedBug(
+        NodeWatch._has_expired,
+        "<= -lock.grace_s",
+        "<= 0",
+        "crm.master.fence needs count_end",
+        scenarios.outlast_grace_period,
+    ),
+    "lease outlasts the grace period": PlantedBug(
+        vars(LeaseExtension)["is_agreed"].fget,
+        " and self.asked_s <= limit_s",
+        "",
+        "lrm.PEERS_AGREED is True",
+        scenarios.extend_until_grace_ends,
+    ),
+    "late call moves the deadline further": PlantedBug(
+        WatchdogMux._note,
+        "= self.message.deadline_s",
+        "= max(self.message.deadline_s, self.now_s + self.timing.watchdog_s - self.timing.call_timeout_s)",
+        "late_\\w+_arrives: reset_at is",
+        scenarios.pause_multiplexer,
     ),
     "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = False", "pass", "lrm.GRANTED is True"),
     "deadline is a millisecond late": PlantedBug(

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Table
-from hacore.core.protocol.tables import FENCED, SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
+from hacore.core.protocol.tables.worker_table import AT_TARGET, WANT_RUNNING
 from model_check.checks.proof import search_violation, summarise_proof
 from model_check.checks.table_loader import load_tables
 from model_check.checks.unmodelled_rows import check_unmodelled_rows
@@ -37,7 +37,7 @@ def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
     ("tables", "named"),
     [
         (change_row(LEFT_OUT, target="stuck"), LEFT_OUT),
-        (change_row("service.fence.fenced", guard=FENCED | SERVICES_MAY_HAVE_MOVED), "service.fence.fenced"),
+        (change_row("worker.begin.start", guard=WANT_RUNNING | AT_TARGET), "worker.begin.start"),
         ({**TABLES, "worker": WORKER.replace_rows({"worker.begin.error": ()})}, LEFT_OUT),
         ({**TABLES, "worker": WORKER.replace_rows({LEFT_OUT: ()})}, LEFT_OUT),
     ],

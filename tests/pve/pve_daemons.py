@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, cast
 
 import msgspec
+from msgspec import structs
 
 from hacore.core.daemons.base import Evaluators, performs
 from hacore.core.daemons.crm import Crm
@@ -49,6 +50,7 @@ from hacore.core.protocol.requests import (
     ask,
 )
 from hacore.core.protocol.table import Action, CompiledTable, Fact
+from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
 from hacore.core.protocol.tables.lrm_table import POLICY_FREEZE, POLICY_MIGRATE
 from hacore.core.protocol.tables.service_table import ASSIGN_FOUND_NODE, RECORD_FAILED_MOVE
@@ -210,6 +212,12 @@ def _emit_chosen_node(case: ServiceStep) -> None:
     case.round_state.add_event("start_node_selected", sid=case.sid, which=which, node=node or case.old.node)
 
 
+def _adopt_configured_nodes(state: RoundState) -> None:
+    for sid, record in state.status.services.items():
+        if sid in state.resources:
+            state.set_record(sid, structs.replace(record, node=state.resources[sid].node))
+
+
 _SERVICE_FACTS: dict[Fact, Callable[[ServiceStep], bool]] = services.FACTS | {
     substitution.RELOCATIONS_EXHAUSTED: _has_exhausted_relocations,
     substitution.MIGRATE_ANYWHERE_REQUESTED: lambda case: case.is_commanded_to("migrate"),
@@ -235,11 +243,13 @@ _NODE_FACTS = nodes.FACTS | {substitution.NODES_ALREADY_STEPPED: lambda case: ca
 _DISARM_FACTS = disarm_steps.FACTS | {
     substitution.ALL_IN_MODE_DISARM: lambda state: all(state.lrm(node).mode == "disarm" for node in state.online()),
     substitution.NODES_ALREADY_STEPPED: lambda state: state.observations.repeated,
+    SERVICES_MAY_HAVE_MOVED: lambda state: state.status.is_handed_over(),
 }
+_DISARM_ACTIONS = disarm_steps.ACTIONS | {substitution.ADOPT_CONFIGURED_NODES: _adopt_configured_nodes}
 _COMPILED_TABLES: dict[str, CompiledTable[Any]] = {
     "service": CompiledTable(PVE_TABLES["service"], _SERVICE_FACTS, _SERVICE_ACTIONS),
     "node": CompiledTable(PVE_TABLES["node"], _NODE_FACTS, nodes.ACTIONS),
-    "disarm": CompiledTable(PVE_TABLES["disarm"], _DISARM_FACTS, disarm_steps.ACTIONS),
+    "disarm": CompiledTable(PVE_TABLES["disarm"], _DISARM_FACTS, _DISARM_ACTIONS),
 }
 
 

@@ -339,6 +339,8 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
     """See the worker's fact RECOVERED."""
     followed: bool = False
     """In new: the service was moved to its node without hacore."""
+    handed_over: bool = False
+    """In freeze: operators may move the service, during a disarm in the mode ignore."""
 
     @property
     def needs_power_off(self) -> bool:

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from hacore.core.documents.schema import Disarm
 from hacore.core.manager.round_state import Event, RoundState
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.table import Action, Fact
-from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables import disarm_table as table
 
 _UNSETTLED_STATES = frozenset({"fence", "recovery", "migrate", "relocate"})
@@ -37,7 +34,6 @@ FACTS: dict[Fact, Callable[[RoundState], bool]] = {
         bool(round_state.observations.online)
         and all(_has_released(round_state, node) for node in round_state.observations.online)
     ),
-    SERVICES_MAY_HAVE_MOVED: lambda round_state: round_state.status.is_handed_over(),
 }
 
 
@@ -53,16 +49,9 @@ def _drop_request(round_state: RoundState) -> None:
     round_state.events.append(Event("rearmed" if was_disarmed else "disarm_withdrawn", {}, after_round=True))
 
 
-def _adopt_configured_nodes(round_state: RoundState) -> None:
-    for sid, record in round_state.status.services.items():
-        if sid in round_state.resources:
-            round_state.set_record(sid, replace(record, node=round_state.resources[sid].node))
-
-
 ACTIONS: dict[Action, Callable[[RoundState], None]] = {
     table.SET_REQUEST: _set_request,
     table.DROP_REQUEST: _drop_request,
-    table.ADOPT_CONFIGURED_NODES: _adopt_configured_nodes,
 }
 
 

@@ -560,10 +560,8 @@ def _check_can_declare(snapshot: Snapshot, sid: str, names: Collection[str]) -> 
 
 def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
     _check_side_effects(snapshot, sid)
-    status = status_of(snapshot)
-    record = status.services.get(sid)
-    is_moved_by_hand = status.disarm is not None and status.disarm.mode == "ignore"
-    if record and record.state != "stopped" and record.node != node and not is_moved_by_hand:
+    record = status_of(snapshot).services.get(sid)
+    if record and record.state != "stopped" and record.node != node and not record.handed_over:
         raise RefusedError(f"{sid} may be running on {record.node}; run `hacore relocate {sid} {node}`")
 
 

@@ -186,6 +186,7 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.RELEASE_OUTDATED: lambda case: not case.round_state.observations.online.isdisjoint(case.old.released_by),
     table.ARRIVED: lambda case: case.old.arrived,
     table.FOLLOWED: lambda case: case.old.followed,
+    table.HANDED_OVER: lambda case: case.old.handed_over,
     table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
     table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
@@ -242,7 +243,9 @@ def _take_command(case: ServiceStep) -> None:
 
 
 def _move_to(case: ServiceStep, node: str) -> None:
-    case.new.node, case.new.has_moved = node, True
+    case.new.node = node
+    if node != case.old.node:
+        case.new.has_moved = True
     case.new.released_by = [other for other in case.old.released_by if other != node]
     if case.old.state in {"fence", "recovery"}:
         case.new.recovered = True
@@ -260,9 +263,13 @@ def _end_releases(case: ServiceStep) -> None:
 def _assign_holder(case: ServiceStep) -> None:
     holder = case.condition.lrm.holders[case.old.request_id]
     case.round_state.add_event("service_followed", sid=case.sid, node=case.old.node, target=holder)
-    case.round_state.forget_power_off(holder)
-    case.new.followed = True
     _move_to(case, holder)
+    _record_followed(case)
+
+
+def _record_followed(case: ServiceStep) -> None:
+    case.round_state.forget_power_off(case.new.node)
+    case.new.followed = True
 
 
 def _set_new_request_id(case: ServiceStep) -> None:
@@ -358,6 +365,8 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.RECORD_ARRIVAL: lambda case: setattr(case.new, "arrived", True),
     table.RECORD_RELEASE: _record_release,
     table.END_RELEASES: _end_releases,
+    table.RECORD_HANDOVER: lambda case: setattr(case.new, "handed_over", True),
+    table.RECORD_FOLLOWED: _record_followed,
     table.RECORD_BLOCKED: lambda case: setattr(case.new, "blocked_reported", True),
     table.RECORD_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", True),
     table.CLEAR_STOP_TRIED: lambda case: setattr(case.new, "stop_tried", False),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from model_check.language.model import Context, Expr, has_passed, implies, is_ahead, is_no_later
+from model_check.models.fields import Dimensions
 from model_check.models.properties import Property
 from model_check.proof.invariants.predicates import (
     job_chosen,
@@ -23,6 +24,11 @@ def keeps_only_if(c: Context, n: Expr, s: Expr, condition: Expr) -> Expr:
         & implies(job_chosen(c, n, s), c.job_kind[n, s].isin("start", "watch"))
         & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
     ) & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])
+
+
+def is_within_grace(c: Context, dims: Dimensions, n: Expr, deadline: Expr) -> Expr:
+    """Whether the node would be reset after this deadline before the grace period of its lock ends, if it has one."""
+    return implies(c.has_grace[n], is_no_later(dims.reset_after(c, n, deadline), c.grace_end[n]))
 
 
 LEASE_INVARIANTS = (
@@ -68,8 +74,40 @@ LEASE_INVARIANTS = (
             lambda c, d, m, n: implies(
                 c.lock[n] == "lrm",
                 is_no_later(c.lock_expiry[n], d.new_expiry(c.other_lifetime[n]))
-                & implies(c.listed[n, m], is_no_later(c.lock_expiry[n], c.count_end[n, m]))
+                & implies(c.listed[n, m] & ~c.expiry_reported[n], is_no_later(c.lock_expiry[n], c.count_end[n, m]))
                 & implies(c.expiry_reported[n], has_passed(c.lock_expiry[n])),
+            )
+        ),
+    ),
+    Property(
+        "ExtendsWithinGrace",
+        "If its lock has a grace period, or a late request may add one, an LRM extends its lease only within it.",
+        per_node(
+            lambda c, d, n: implies(
+                c.peers_known[n],
+                implies(c.has_grace[n] | c.late_grace[n], c.limited[n])
+                & is_within_grace(c, d, n, c.last_deadline[n])
+                & is_no_later(c.last_deadline[n], d.add_grace(c.other_timing[n], d.new_deadline(c, n))),
+            )
+        ),
+    ),
+    Property(
+        "RenewalBeginsGrace",
+        "The grace period of a granted renewal ends no earlier for others than for its LRM.",
+        per_node(
+            lambda c, d, n: implies(
+                renewal_granted(c, n),
+                ~c.late_grace[n] & is_within_grace(c, d, n, d.add_grace(c.other_timing[n], c.next_deadline[n])),
+            )
+        ),
+    ),
+    Property(
+        "GraceOutlivesLease",
+        "The grace period of a lock does not end before its lease.",
+        per_node(
+            lambda c, d, n: implies(
+                (c.lock[n] == "lrm") & c.has_grace[n] & ~c.expiry_reported[n],
+                is_no_later(c.lock_expiry[n], c.grace_end[n]),
             )
         ),
     ),

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from hacore.core.protocol import properties
-from model_check.language.model import every, has_passed, implies, is_no_later
+from model_check.language.model import every, has_passed, implies, is_ahead, is_no_later
+from model_check.models.fields import STARTING_JOBS
 from model_check.models.properties import Property, halts_without_shutdown
 from model_check.proof.invariants.predicates import (
     about_to_start,
@@ -38,8 +39,8 @@ NODE_INVARIANTS = (
     ),
     Property(
         "OrphanHasDeadline",
-        "Only a process that had a deadline leaves an orphaned one.",
-        per_node(lambda c, d, n: implies(c.orphaned[n], c.armed[n])),
+        "Only a client that had a deadline leaves an orphaned one. A late close removes no other deadline.",
+        per_node(lambda c, d, n: implies(c.orphaned[n], c.armed[n]) & implies(c.late_close[n], c.orphaned[n])),
     ),
     Property(
         "WatchdogOpen",
@@ -68,6 +69,23 @@ NODE_INVARIANTS = (
             lambda c, d, n: implies(
                 renewal_granted(c, n),
                 owns_lock(c, n) & is_no_later(d.reset_after(c, n, c.next_deadline[n]), c.lock_expiry[n]),
+            )
+        ),
+    ),
+    Property(
+        "LateDeadlineCovered",
+        "A lock that outlives the node's deadline also outlives the deadline of a call that has timed out.",
+        per_node(
+            lambda c, d, n: implies(
+                is_ahead(c.late_deadline[n]),
+                c.armed[n]
+                & is_no_later(c.late_deadline[n], d.new_deadline(c, n))
+                & implies(
+                    (c.lock[n] == "lrm")
+                    & (c.other_lifetime[n] == c.other_timing[n])
+                    & is_no_later(c.reset_at[n], c.lock_expiry[n]),
+                    is_no_later(d.reset_after(c, n, c.late_deadline[n]), c.lock_expiry[n]),
+                ),
             )
         ),
     ),
@@ -179,6 +197,7 @@ NODE_INVARIANTS = (
             lambda c, d, n, s: implies(
                 c.pending_write[n, s],
                 c.reset_needed[n]
+                & ~c.late_close[n]
                 & (c.worker[n, s] == "none")
                 & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
             )
@@ -186,10 +205,15 @@ NODE_INVARIANTS = (
     ),
     Property(
         "WorkersGuarded",
-        "Where a worker runs, the watchdog is open; if the worker's request is current, the node is shielded.",
+        "Where a worker runs, the watchdog is open. A current request, or a start that is no orphan, is shielded.",
         per_node_service(
             lambda c, d, n, s: implies(
-                c.worker[n, s] != "none", c.armed[n] & implies(c.worker_current[n, s], securely_shielded(c, n))
+                c.worker[n, s] != "none",
+                c.armed[n]
+                & implies(
+                    c.worker_current[n, s] | (c.worker_job[n, s].isin(*STARTING_JOBS) & ~c.orphaned[n]),
+                    securely_shielded(c, n),
+                ),
             )
         ),
     ),

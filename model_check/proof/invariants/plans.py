@@ -10,7 +10,13 @@ from hacore.core.protocol.tables import FENCED
 from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_FOUND_NODE, ASSIGN_HOLDER
 from model_check.language.model import Context, Expr, all_of, every, has_passed, implies
 from model_check.models.fields import Dimensions
-from model_check.models.master_plans import NODE_OFF_ROWS, UNGUARDED_ARRIVAL_ROWS, needs_placement, verified_off
+from model_check.models.master_plans import (
+    NODE_OFF_ROWS,
+    UNGUARDED_ARRIVAL_ROWS,
+    is_configured_on,
+    needs_placement,
+    verified_off,
+)
 from model_check.models.properties import Formula, Property
 from model_check.proof.invariants.predicates import (
     THAW_ROWS,
@@ -37,6 +43,7 @@ PLACED_ROWS = tuple(
     row.id for row in TABLES["service"].rows if {ASSIGN_FOUND_NODE, ADOPT_CONFIGURED_NODE} & set(row.do)
 )
 FOLLOW_ROWS = tuple(row.id for row in TABLES["service"].rows if ASSIGN_HOLDER in row.do)
+FROZEN_RECOVERY_ROWS = ("service.freeze.node_off", "service.freeze.not_returned")
 FENCED_ROWS = tuple(row.id for row in TABLES["service"].rows if FENCED in row.guard.facts())
 SENDING_ROWS = tuple(row.id for row in TABLES["service"].rows if needs_placement(row) and row.id not in PLACED_ROWS)
 FAILED_MOVE_ROWS = ("service.migrate.failed", "service.migrate.failed_stop")
@@ -125,6 +132,19 @@ PLAN_INVARIANTS = (
         ),
     ),
     Property(
+        "PlanTakesBack",
+        "A service that was handed over leaves its freeze only after the disarm, as new on its configured node.",
+        per_plan(
+            lambda c, d, m, n, s: (
+                implies(row_planned(c, m, s, *THAW_ROWS, *FROZEN_RECOVERY_ROWS), ~c.handed_over[s])
+                & implies(
+                    row_planned(c, m, s, "service.freeze.take_back"),
+                    c.disarm.isin("armed", "deferred") & is_configured_on(c, s, c.plan_destination[m]),
+                )
+            )
+        ),
+    ),
+    Property(
         "PlanAdoptionSafe",
         "A new service that a master is about to manage is shielded if it runs.",
         per_plan(
@@ -182,7 +202,7 @@ PLAN_INVARIANTS = (
         per_plan(
             lambda c, d, m, n, s: (
                 implies(row_planned(c, m, s, *UNGUARDED_ARRIVAL_ROWS), ~c.registered[s])
-                & implies(row_planned(c, m, s, "service.new.lost"), c.registered[s])
+                & implies(row_planned(c, m, s, "service.new.lost"), c.registered[s] & ~c.followed[s])
             )
         ),
     ),

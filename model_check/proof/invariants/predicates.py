@@ -53,7 +53,7 @@ THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
 
 def can_write(c: Context, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
-    return runs_managed(c, n, s) | (c.pending_write[n, s] & (c.holder[s] != n))
+    return runs_managed(c, n, s) | (c.pending_write[n, s] & (c.holder[s] != n) & (c.moved_to[s] != n))
 
 
 def shielded(c: Context, n: Expr) -> Expr:
@@ -84,9 +84,9 @@ def renewal_granted(c: Context, n: Expr) -> Expr:
 
 
 def lock_not_held(c: Context, n: Expr) -> Expr:
-    """Whether the LRM does not hold its lock. If a watchdog is open, it is the LRM's own, so the LRM may close it."""
+    """Whether the LRM does not hold its lock, and an open watchdog may be closed: by the LRM, or by a late call."""
     has_resumed = (c.lrm[n] == "wait.resume_answered") & c.watchdog_accepted[n]
-    return ~c.lrm[n].isin(*HOLDING_STATES) & ~has_resumed & ~c.orphaned[n]
+    return ~c.lrm[n].isin(*HOLDING_STATES) & ~has_resumed & (~c.orphaned[n] | c.late_close[n])
 
 
 def releasing(c: Context, n: Expr) -> Expr:

@@ -129,6 +129,16 @@ RECORD_INVARIANTS = (
             )
         ),
     ),
+    Property(
+        "HandedOverIsFrozen",
+        "A service that was handed over is frozen. Once it was moved by hand, it runs nowhere else and is not started.",
+        per_service(
+            lambda c, d, s: (
+                implies(c.handed_over[s], c.state[s] == "freeze")
+                & implies(~c.moved_to[s].is_none(), c.handed_over[s] & c.holder[s].is_none() & runs_nowhere(c, d, s))
+            )
+        ),
+    ),
     # ----------------------------------------------------------------------------------------------------- holders
     Property(
         "HolderElsewhere",
@@ -161,9 +171,11 @@ RECORD_INVARIANTS = (
     ),
     Property(
         "NoStartAfterHolder",
-        "No worker starts a service that is new, or whose holder is published.",
+        "No worker starts a service that is new and was not followed, or whose holder is published.",
         per_node_service(
-            lambda c, d, n, s: implies((c.state[s] == "new") | ~c.named_holder[s].is_none(), ~about_to_start(c, n, s))
+            lambda c, d, n, s: implies(
+                ((c.state[s] == "new") & ~c.followed[s]) | ~c.named_holder[s].is_none(), ~about_to_start(c, n, s)
+            )
         ),
     ),
     Property(

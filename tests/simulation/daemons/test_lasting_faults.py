@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
@@ -200,6 +201,35 @@ def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: st
     assert cluster.is_running_elsewhere(OTHER, "n3") == (mode == "freeze" and not is_stuck)
 
 
+@pytest.mark.thorough
+def test_service_that_was_moved_by_hand_is_not_thawed_on_an_old_mode() -> None:
+    """The LRM of n2 was active before its node crashed. After the boot only its CRM runs, until it is cut off."""
+    cluster = CheckedCluster()
+    sim = cluster.sim
+    cluster.on_row("n2/lrm", "lrm.active.set_mode_disarm", lambda _: sim.power_off("n2", "power"))
+    cluster.give("disarm-ha ignore")
+    cluster.wait_until(30, lambda: cluster.operator.status["disarm"]["state"] == "disarmed")
+    sim.boot("n2")
+    cluster.wait_until(30, lambda: "lrm" in sim.nodes["n2"].daemons)
+    sim.pause(cluster.get_daemon("n2", "lrm"), 300)
+    cluster.operator.change_service(OTHER, "manual-migrate", "n2")
+    sim.nodes["n2"].running.add(OTHER)
+    sim.run(2)
+    cluster.give("arm-ha")
+    sim.cut("n2")
+    sim.run(40)
+    assert cluster.operator.find_nodes(OTHER) == ["n2"]
+
+
+@pytest.mark.thorough
+def test_service_whose_node_was_changed_without_a_stop_is_not_started_there() -> None:
+    cluster = CheckedCluster()
+    cluster.give("disarm-ha ignore")
+    cluster.operator.configure(OTHER, replace(cluster.operator.resources[OTHER], node="n2"))
+    cluster.give("arm-ha")
+    assert (cluster.operator.service_state(OTHER), cluster.operator.find_nodes(OTHER)) == ("new", ["n3"])
+
+
 def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
@@ -377,7 +407,7 @@ def test_boot_ends_no_maintenance() -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("mode", "state"), [("freeze", "started"), ("ignore", "freeze")])
+@pytest.mark.parametrize(("mode", "state"), [("freeze", "started"), ("ignore", "new")])
 def test_stopped_service_of_a_lost_node_is_frozen_only_if_it_may_be_started_by_hand(mode: str, state: str) -> None:
     cluster = CheckedCluster()
     cluster.operator.request(OTHER, "disabled")

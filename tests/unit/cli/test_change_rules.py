@@ -45,6 +45,15 @@ def test_unsafe_change_of_a_document_is_refused(cluster: FakeCluster, command: s
     assert problem in cluster.run_refused("document", *command.split())
 
 
+def test_node_can_change_only_once_the_service_is_handed_over(cluster: FakeCluster) -> None:
+    """A disarm that is still deferred can be withdrawn without any record following its configuration."""
+    change, status = ["document", "set", "resources", "unit:db", "node", "node3"], cluster.value("manager/status")
+    cluster.put("manager/status", status | {"disarm": {"mode": "ignore", "state": "deferred"}})
+    assert "unit:db may be running on node2" in cluster.run_refused(*change)
+    settle(cluster)
+    cluster.run_ok(*change)
+
+
 @pytest.mark.parametrize("is_readable", [True, False])
 def test_guest_cannot_get_the_disk_of_another(cluster: FakeCluster, tmp_path: Path, is_readable: bool) -> None:
     """A service that is unreadable is not managed, so the repair that ends this is checked instead."""

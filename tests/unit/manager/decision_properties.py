@@ -158,6 +158,9 @@ def check_frozen_untouched(run: DecisionRun) -> None:
         old, new, published = step.old, step.new, run.lrm(step.old.node)
         if old.state != "freeze":
             continue
+        if old.handed_over and new.state == "new":
+            assert not run.status.is_disarming()
+            continue
         assert new.node == old.node
         if new.state == "freeze":
             assert new.generation in {old.generation, published.generation}
@@ -171,9 +174,9 @@ def check_frozen_untouched(run: DecisionRun) -> None:
 
 
 def _without_request_id(record: ServiceRecord) -> ServiceRecord:
-    """The record but for what an acknowledgement changes."""
+    """The record but for what an acknowledgement or a handover changes."""
     copy = deepcopy(record)
-    copy.request_id, copy.generation = "", 0
+    copy.request_id, copy.generation, copy.handed_over = "", 0, False
     return copy
 
 
@@ -189,7 +192,7 @@ def check_fence_needs_evidence(run: DecisionRun) -> None:
 def check_no_move_while_running(run: DecisionRun) -> None:
     """A record changes its node when its LRM reports that it no longer runs there, after fencing, or when stopped."""
     for step in run.steps:
-        if step.new.node != step.old.node:
+        if step.new.node != step.old.node and not (step.old.handed_over and step.new.state == "new"):
             published = run.lrm(step.old.node).results.get(step.old.request_id)
             fenced = step.old.state == "recovery" or (step.old.state == "fence" and step.new.node == step.old.target)
             assert (step.old.state in MOVING_STATES and published == "success") or fenced or step.old.state == "stopped"

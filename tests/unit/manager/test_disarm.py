@@ -35,8 +35,6 @@ class DisarmCase:
     """A service is moving to another node."""
     released: bool = False
     """Every LRM has published mode disarm and freed its lock."""
-    moved: bool = False
-    """The service's record follows the resources document."""
 
     def build_cluster(self) -> ClusterState:
         cluster = ClusterState()
@@ -59,12 +57,10 @@ CASES = [
     DisarmCase("disarm.deferred.arm", "deferred", "", "arm-ha", busy=True),
     DisarmCase("disarm.deferred.start", "deferred", "disarming"),
     DisarmCase("disarm.deferred.wait", "deferred", "deferred", busy=True),
-    DisarmCase("disarm.disarming.arm_after_moves", "disarming", "", "arm-ha", mode="ignore", moved=True),
     DisarmCase("disarm.disarming.arm", "disarming", "", "arm-ha"),
     DisarmCase("disarm.disarming.defer", "disarming", "deferred", busy=True),
     DisarmCase("disarm.disarming.done", "disarming", "disarmed", released=True),
     DisarmCase("disarm.disarming.wait", "disarming", "disarming"),
-    DisarmCase("disarm.disarmed.arm_after_moves", "disarmed", "", "arm-ha", mode="ignore", released=True, moved=True),
     DisarmCase("disarm.disarmed.arm", "disarmed", "", "arm-ha", released=True),
     DisarmCase("disarm.disarmed.stay", "disarmed", "disarmed", released=True),
 ]
@@ -80,7 +76,7 @@ def test_row_fires_with_the_expected_result(case: DisarmCase) -> None:
     assert case.row in rows
     assert (status.disarm.state if status.disarm else "") == case.expected
     assert status.disarm is None or status.disarm.mode == case.mode
-    assert status.services[WEB].node == ("n2" if case.moved else "n1")
+    assert status.services[WEB].node == "n1"
 
 
 def test_every_row_of_the_disarm_table_has_a_case() -> None:

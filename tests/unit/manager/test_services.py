@@ -42,6 +42,7 @@ class ServiceCase:
     mode: str = "active"
     generation: int = 4
     disarm: bool = False
+    disarm_mode: str = "freeze"
     resource: dict[str, Any] = field(default_factory=dict)
     rebalance: bool = False
     has_no_target: bool = False
@@ -78,7 +79,7 @@ class ServiceCase:
         if self.rebalance:
             cluster.add_service("proc:other", ServiceRecord("started", "n1", "8", running=True))
         if self.disarm:
-            cluster.status.disarm = Disarm("freeze", "disarming")
+            cluster.status.disarm = Disarm(self.disarm_mode, "disarming")
         if self.node == "maintenance":
             cluster.status.nodes["n1"] = "maintenance"
             cluster.status.maintenance = ["n1"]
@@ -540,6 +541,27 @@ CASES = [
     *move_cases("migrate"),
     *move_cases("relocate"),
     # -------------------------------------------------------------------------------------------------------- frozen
+    ServiceCase(
+        "service.freeze.hand_over",
+        record("freeze", generation=4),
+        FROZEN | {"handed_over": True},
+        disarm=True,
+        disarm_mode="ignore",
+        keeps_request_id=True,
+    ),
+    ServiceCase(
+        "service.freeze.take_back",
+        record("freeze", generation=4, handed_over=True),
+        record("new", node="n2", followed=True),
+        resource={"node": "n2"},
+        expected_node="n2",
+    ),
+    ServiceCase(
+        "service.freeze.take_back",
+        record("freeze", generation=4, handed_over=True),
+        record("new", node="n1", followed=True),
+        node="off",
+    ),
     ServiceCase(
         "service.freeze.node_off",
         record("freeze", generation=4),

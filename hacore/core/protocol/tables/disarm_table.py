@@ -6,7 +6,6 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 from __future__ import annotations
 
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
-from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED
 
 THEORY = """
 For work on the network an operator disarms the cluster: no watchdog may fire, so no service can be guarded, so hacore
@@ -28,9 +27,6 @@ ALL_RELEASED = Fact(
 
 SET_REQUEST = Action("SET_REQUEST", Scope.LOCAL, "The manager status holds the disarm request with its mode.")
 DROP_REQUEST = Action("DROP_REQUEST", Scope.LOCAL, "The manager status holds no disarm request.")
-ADOPT_CONFIGURED_NODES = Action(
-    "ADOPT_CONFIGURED_NODES", Scope.LOCAL, "Each record's node is the one that the resources document names."
-)
 
 DISARM = Table(
     "disarm",
@@ -47,26 +43,12 @@ DISARM = Table(
         Row("disarm.deferred.arm", "deferred", ARM_COMMAND, "armed", do=(DROP_REQUEST,)),
         Row("disarm.deferred.start", "deferred", ~MOVE_OR_RECOVERY_PENDING, "disarming"),
         Row("disarm.deferred.wait", "deferred", ALWAYS, "deferred"),
-        Row(
-            "disarm.disarming.arm_after_moves",
-            "disarming",
-            ARM_COMMAND & SERVICES_MAY_HAVE_MOVED,
-            "armed",
-            do=(ADOPT_CONFIGURED_NODES, DROP_REQUEST),
-        ),
         Row("disarm.disarming.arm", "disarming", ARM_COMMAND, "armed", do=(DROP_REQUEST,)),
         Row(
             "disarm.disarming.defer", "disarming", MOVE_OR_RECOVERY_PENDING, "deferred", why="a node was lost meanwhile"
         ),
         Row("disarm.disarming.done", "disarming", ALL_RELEASED, "disarmed"),
         Row("disarm.disarming.wait", "disarming", ALWAYS, "disarming"),
-        Row(
-            "disarm.disarmed.arm_after_moves",
-            "disarmed",
-            ARM_COMMAND & SERVICES_MAY_HAVE_MOVED,
-            "armed",
-            do=(ADOPT_CONFIGURED_NODES, DROP_REQUEST),
-        ),
         Row("disarm.disarmed.arm", "disarmed", ARM_COMMAND, "armed", do=(DROP_REQUEST,)),
         Row("disarm.disarmed.stay", "disarmed", ALWAYS, "disarmed"),
     ),

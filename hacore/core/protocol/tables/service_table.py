@@ -53,6 +53,8 @@ transaction by the row ``crm.master.write``.
 11. Something that no service owns may have appeared during the start of a service, such as a container. A stop does not
     show its end, and neither does a lock that the LRM has released. So placement finds no other node for the service,
     and its node counts as lost only if its watchdog must be armed, or if it is verified to be off.
+12. A disarm in mode ``ignore`` *hands* each frozen service *over* to operators, who may then run it on any node. So
+    nothing that was known about the service counts afterwards, and it becomes ``new`` on its configured node.
 """
 
 WANT_STARTED = Fact(
@@ -107,6 +109,7 @@ RELEASE_OUTDATED = Fact(
 )
 ARRIVED = Fact("ARRIVED", FactSource.READ, "The record notes that the service has come from another node.")
 FOLLOWED = Fact("FOLLOWED", FactSource.READ, "The record notes that the service was moved to its node without hacore.")
+HANDED_OVER = Fact("HANDED_OVER", FactSource.READ, "The record notes that operators may have moved the frozen service.")
 STOP_FAILED = Fact(
     "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
 )
@@ -269,6 +272,12 @@ RECORD_RELEASE = Action(
     "RECORD_RELEASE", Scope.LOCAL, "The record lists the node that the service leaves as having released it."
 )
 END_RELEASES = Action("END_RELEASES", Scope.LOCAL, "The record no longer lists online nodes as having released it.")
+RECORD_HANDOVER = Action("RECORD_HANDOVER", Scope.LOCAL, "The record notes that operators may move the service.")
+RECORD_FOLLOWED = Action(
+    "RECORD_FOLLOWED",
+    Scope.LOCAL,
+    "The record notes that the service was moved to its node without hacore. No earlier power-off of that node counts.",
+)
 RECORD_STOP_TRIED = Action(
     "RECORD_STOP_TRIED", Scope.LOCAL, "The record notes that the service was disabled, but could not be stopped."
 )
@@ -615,6 +624,21 @@ MOVE_ROWS = (
 )
 
 FREEZE_ROWS = (
+    Row(
+        "service.freeze.hand_over",
+        "freeze",
+        DISARMING & SERVICES_MAY_HAVE_MOVED & ~HANDED_OVER,
+        "freeze",
+        do=(RECORD_HANDOVER,),
+    ),
+    Row(
+        "service.freeze.take_back",
+        "freeze",
+        HANDED_OVER & ~DISARMING,
+        "new",
+        do=(ADOPT_CONFIGURED_NODE, RECORD_FOLLOWED),
+        why="a thaw would trust a mode that the LRM may have published before the service was started there by hand",
+    ),
     Row(
         "service.freeze.node_off",
         "freeze",
