@@ -192,11 +192,12 @@ def _enter_state(c: Context, state: str, n: Expr) -> str:
     return state
 
 
-def _build_semantics(table: Table) -> TableSemantics:
-    def force(c: Context, n: Expr) -> None:
-        c.held[n] = False
-        _start_member(c, n)
+def _force(c: Context, n: Expr) -> None:
+    c.held[n] = False
+    _start_member(c, n)
 
+
+def _build_semantics(table: Table) -> TableSemantics:
     def confirm_off(c: Context, n: Expr) -> None:
         c.when(c.member[n] == "private")
         c.lists_peer[n], c.false_confirmation = "removed", c.used_store[peer_of(n)]
@@ -211,10 +212,11 @@ def _build_semantics(table: Table) -> TableSemantics:
         protocol.STOP_NODE: _list_outcomes(lambda c, n: None),
         protocol.MARK_OUTDATED: _list_outcomes(_assign("member", "stopped")),
         protocol.RESET_MACHINE: _list_outcomes(lambda c, n: None),  # a machine may lose its power anyway
-        protocol.FORCE_MEMBER: _list_outcomes(force, _assign("held", False)),
+        protocol.FORCE_MEMBER: _list_outcomes(_force, _assign("held", False)),
         protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
         protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
         protocol.FORGET_CURRENT: _list_outcomes(_assign("noted", False)),
+        protocol.WITHDRAW: _list_outcomes(_assign("noted", False)),
         protocol.COPY_DATA: _list_outcomes(lambda c, n: None),
         protocol.MOVE_LEADER: _list_outcomes(lambda c, n: None),
         protocol.REMOVE_MEMBER: _list_outcomes(_remove_member, _request_removal),
@@ -227,6 +229,7 @@ def _build_semantics(table: Table) -> TableSemantics:
         state_field="takeover",
         params={"n": NODE},
         facts={
+            protocol.PAIR_ENDS: lambda c, n: UNKNOWN,
             protocol.MEMBER_EXCLUDED: lambda c, n: UNKNOWN,
             protocol.MEMBER_WORKS: lambda c, n: UNKNOWN,
             protocol.TAKEOVER_ARMED: lambda c, n: UNKNOWN,

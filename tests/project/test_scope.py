@@ -22,7 +22,7 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 80,
-    "options": 238,
+    "options": 239,
     "settings of a service": 12,
     "settings of the cluster": 15,
     "settings of the timing": 23,

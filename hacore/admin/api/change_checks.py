@@ -50,7 +50,6 @@ from hacore.core.manager.dry_run import (
 )
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
-from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import load_config, state_path
@@ -103,23 +102,19 @@ def _check_holders(revision: Revision, locate: Locator) -> None:
 
 
 def _check_nodes(revision: Revision) -> None:
-    """Raise an error if the changed list of nodes has a wrong name, or belongs to a pair."""
+    """Raise an error if the changed list of nodes has a wrong name, or adds a node to a pair."""
     if revision.new.nodes != revision.old.nodes:
         check_node_names(revision.new.nodes)
-        if revision.old.nodes:  # otherwise a lost list is restored
-            refuse_pair(revision.snapshot)
+        added = sorted({*revision.new.nodes} - {*revision.old.nodes})
+        # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
+        if added and revision.old.nodes and revision.snapshot[PAIR_KEY].value:
+            raise RefusedError(f"a third node of a pair needs a vote; run `hacore join root@NODE` on {added[0]}")
 
 
 def check_node_names(nodes: Sequence[str]) -> None:
     """Raise InvalidInputError for an invalid or repeated name."""
     if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
         raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
-
-
-def refuse_pair(snapshot: Snapshot) -> None:
-    """Raise RefusedError if the cluster is a pair, whose nodes cannot change."""
-    if snapshot[PAIR_KEY].value:
-        raise RefusedError("a pair always has its two nodes; to replace a machine, see `hacore join --help`")
 
 
 def _check_rule_ids(revision: Revision, locate: Locator) -> None:

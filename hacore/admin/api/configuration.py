@@ -24,6 +24,7 @@ from hacore.core.documents.rules import (
 from hacore.core.documents.schema import (
     ADMITTED,
     MEMBERS,
+    PAIR_KEY,
     RESOURCES,
     RULES,
     SETTINGS,
@@ -46,7 +47,7 @@ from hacore.core.manager.dry_run import (
 )
 from hacore.core.protocol.requests import JSON, Snapshot
 
-READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED)
+READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED, PAIR_KEY)
 """The documents on which an edit and its checks depend."""
 
 

@@ -9,21 +9,26 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hacore.admin.api.arguments import require_member
-from hacore.admin.api.change_checks import check_node_names, refuse_pair
+from hacore.admin.api.change_checks import check_node_names
 from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.schema import Settings, members_of
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration
+from hacore.core.membership.etcd_member import find_host
+from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.directory import read_members, timing_of
-from hacore.node.config.machine import load_config
+from hacore.node.config.machine import has_authority, load_config
 from hacore.node.history.history_store import record_command
 from hacore.node.runtime.joining import identify_machine, try_to_register
+from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
+from hacore.node.runtime.shape_keeper import settle_shape
 from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
 
 
@@ -77,19 +82,37 @@ class MemberEditor(StoreConnection):
     def remove_member(self, node: str) -> Membership:
         """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
 
-        Raises RefusedError while services may run on the node, or if the removal would switch off a rule.
+        Two nodes that remain without a witness become a pair. Raises RefusedError while services may run on the node,
+        or if the removal would switch off a rule.
         """
-        refuse_pair(read(self.store))
-        if node not in (nodes := self.members()) and _remove_etcd_member(self.directory, node):
-            return Membership(nodes)
 
         def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
             require_member(snapshot, node)
             return old._replace(nodes=[member for member in old.nodes if member != node])
 
-        nodes = write_configuration(self, drop, depends_on=(agent_lock_key(node),)).new.nodes
-        _remove_etcd_member(self.directory, node)
-        return Membership(nodes)
+        voters = etcd_urls_of(read(self.store))
+        is_node = node in self.members()
+        if is_node:
+            write_configuration(self, drop, depends_on=(agent_lock_key(node),))
+        if voters and has_authority(self.directory):
+            self._remove_vote(node, was_node=is_node)
+        if not (is_node or node in voters):
+            self.check_member(node)
+        return Membership(self.members())
+
+    def _remove_vote(self, name: str, *, was_node: bool) -> None:
+        """Remove the machine's etcd member unless it runs, and complete any earlier change of the shape."""
+        settle_shape(self.directory, self.on_progress)  # a pair must end while each machine still knows its peer
+        endpoints = load_backend(self.directory).endpoints
+        members = open_admin(self.directory, endpoints).list_members()
+        if any(member.name == name and is_listening(find_host(member.peer_url)) for member in members):
+            advice = "to remove it, run `systemctl disable --now etcd` there, then repeat this command"
+            if not was_node:
+                raise RefusedError(f"{name} is a witness, and its etcd member runs; {advice}")
+            self.on_progress(f"{name} remains a witness, because its etcd member runs; {advice}")
+            return
+        run_steps(self.directory, remove_voter(endpoints, name))
+        settle_shape(self.directory, self.on_progress)
 
     def check_member(self, node: str) -> None:
         """Raise NotFoundError unless the node belongs to the cluster."""
@@ -107,21 +130,3 @@ class MemberEditor(StoreConnection):
             time.sleep(POLL_INTERVAL_S)
         record_command(self.store, f"member replace {node}", node)
         return registration.machine
-
-
-def _remove_etcd_member(directory: Path, name: str) -> bool:
-    """Remove the etcd member with this name if it no longer runs, and return whether there was such a member."""
-    if not (directory / "authority").exists():  # then the extra `tls` may be missing, too
-        return False
-    from hacore.admin.machine.credentials import is_authority_shared
-    from hacore.core.membership.etcd_member import find_host
-    from hacore.node.runtime.member_host import is_listening, load_backend, open_admin
-
-    if not is_authority_shared(directory):
-        return False
-    admin = open_admin(directory, load_backend(directory).endpoints)
-    for member in admin.list_members():
-        if member.name == name and not is_listening(find_host(member.peer_url)):
-            admin.remove(member.id)
-            return True
-    return False

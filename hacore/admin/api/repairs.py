@@ -26,11 +26,13 @@ from hacore.core.documents.redaction import mask_document, refuse_masks
 from hacore.core.documents.schema import (
     DYNAMIC_STATS,
     NOT_RUNNING_STATES,
+    PAIR_KEY,
     RESOURCES,
     STATIC_STATS,
     STATUS,
     status_of,
 )
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.validation import DocumentFilter, type_of
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError
 from hacore.core.manager.dry_run import with_documents
@@ -71,7 +73,7 @@ class Documents:
         """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
-        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/"))
+        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", PAIR_KEY, ETCD_KEY))
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)

@@ -30,24 +30,28 @@ does a machine of a larger cluster that was itself recovered earlier. Keep them 
 This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore replica
 accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
 
+If several machines have survived, the refusal names the one with the newest data.
+
 Afterwards, run `hacore join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
 
 \b
 Examples:
   hacore recover
+  hacore recover --address 10.1.0.1     all machines have new addresses, and this is one of this machine's
 """
 
 
 @click.command(help=RECOVER_HELP)
+@click.option("--address", default="", help="The new address of this machine's etcd member.")
 @yes_option
 @click.pass_obj
-def recover(directory: Path, yes: bool) -> None:
+def recover(directory: Path, address: str, yes: bool) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
     if not yes:
         click.echo(f"If another machine is running, services will run twice. {RETURN_WARNING}")
         click.confirm("Are all others off?", abort=True)
-    setup = recover_store(directory, print_step)
+    setup = recover_store(directory, print_step, address=address)
     print_setup(setup, "run `hacore join LOGIN --replace` on a new one")
     click.echo(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 

@@ -47,7 +47,8 @@ JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a
 
 LOGIN, such as root@alpha, is any machine of the cluster. This machine gets its certificates and the authority from
 there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
-hacore. A node runs a member of etcd if `hacore create` was given its address, or if etcd has fewer than three.
+hacore. A node runs a member of etcd if `hacore create` was given its address, if etcd has fewer than three, or in place
+of a member that is down. A third machine ends a pair, and a witness can join again as a node.
 
 Join one machine at a time. The command can be repeated after an interruption. It refuses a machine whose etcd is in
 use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.toml names: see `hacore init --help`.
@@ -56,7 +57,7 @@ use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.
 Examples:
   hacore join root@alpha
   hacore join root@alpha --witness      the third machine of a cluster with two nodes
-  hacore join root@alpha --replace      in place of a dead machine with the same name and address
+  hacore join root@alpha --replace      in place of a dead machine of this name, or with a new address
   hacore join --replace                 repair this machine's etcd member; its data is kept aside
   hacore join --invitation beta.json    without ssh; see `hacore member invite --help`
 """
@@ -81,7 +82,6 @@ def join(
     yes: bool,
 ) -> None:
     from hacore.admin.machine.template import find_host_name
-    from hacore.node.config.machine import load_config
 
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import fetch_invitation, invite_itself, parse_invitation
@@ -99,8 +99,8 @@ def join(
     invitation = parse_invitation(file.read(), file.name) if file else None
     if login:
         invitation = fetch_invitation(login, name or find_host_name())
-    elif replace and not file and (invitation := invite_itself(directory)):
-        witness = not load_config(directory).node
+    elif replace and not file:
+        invitation = invite_itself(directory)
     print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step))
 
 
@@ -150,7 +150,8 @@ def add(node: str) -> None:
 def remove(node: str) -> None:
     """Remove NODE from the cluster. This is refused while services may run on it.
 
-    Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off.
+    Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off. Two nodes
+    that remain without a witness become a pair: see docs/howto/change-shape.md.
     """
     print_membership(open_cluster().remove_member(node))
 

@@ -41,8 +41,6 @@ endpoints = {endpoints}   # this machine's own member first
 # prefix = "/hacore/"                       # all keys of this cluster begin with it
 """
 
-PAIR_SETTING = "pair = true                                 # two machines; never change this\n"
-
 SECURE_SETTINGS = """\
 ca = "ca.pem"                               # these files are in this directory
 cert = "client.pem"
@@ -61,11 +59,10 @@ def format_config(
     endpoints: Sequence[str],
     engine: str = "etcd",
     notify: str = "",
-    is_pair: bool = False,
 ) -> str:
     """Return the text of the file for ``directory``. Raises InvalidInputError.
 
-    ``node`` defaults to the host name. ``endpoints`` and ``is_pair`` apply to the engine etcd only.
+    ``node`` defaults to the host name. ``endpoints`` apply to the engine etcd only.
     """
     node = check_node(node or find_host_name())
     store = _store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"])
@@ -74,7 +71,7 @@ def format_config(
         notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
         node=json.dumps(node),
         engine=json.dumps(engine),
-        store=store + PAIR_SETTING if is_pair else store,
+        store=store,
     )
     parse_config(text, directory / CONFIG_NAME)
     return text

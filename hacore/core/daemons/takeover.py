@@ -83,6 +83,7 @@ class PairObservation:
     has_decision: bool = False
     is_held: bool = False
     member_confirms: bool = False
+    pair_ends: bool = False
     member_works: bool = False
     is_alone: bool = False
     is_excluded: bool = False
@@ -232,6 +233,7 @@ class Takeover(StateMachine):
         protocol.DECISION_RECORDED: lambda run: run.seen.has_decision,
         protocol.MEMBER_HELD: lambda run: run.seen.is_held,
         protocol.MEMBER_CONFIRMS: lambda run: run.seen.member_confirms,
+        protocol.PAIR_ENDS: lambda run: run.seen.pair_ends,
         protocol.MEMBER_EXCLUDED: lambda run: run.seen.is_excluded,
         protocol.MEMBER_CURRENT: lambda run: run.seen.noted,
         protocol.MEMBER_WORKS: lambda run: run.seen.member_works,
@@ -253,6 +255,7 @@ class Takeover(StateMachine):
 
     @performs(
         protocol.NOTE_CURRENT,
+        protocol.WITHDRAW,
         protocol.HOLD_MEMBER,
         protocol.RELEASE_MEMBER,
         protocol.SWITCH_PEER_OFF,

@@ -78,7 +78,7 @@ LISTENERS = f"{PEERS}node/"
 """Begins the key of the document in which a node's CRM has published where it listens."""
 PAIR_SIZE = 2
 PAIR_KEY = f"{PEERS}pair"
-"""This document exists in a cluster of only two machines: see hacore.core.protocol.tables.takeover_table."""
+"""This document exists while the cluster is a pair: see hacore.core.documents.shape."""
 RULES, STATIC_STATS, DYNAMIC_STATS = "rules", "stats/static", "stats/dynamic"
 
 RELEASE_MODES = frozenset({"restart", "disarm"})

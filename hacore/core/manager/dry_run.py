@@ -575,6 +575,8 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         states = {records[sid].state for sid in here & records.keys()}
         if state == "online" and "started" in states:  # a maintenance moves no other services
             advice = f"node-maintenance enable {node}"
+        elif state != "online" and states & {"new", "freeze"}:  # no lock shows that these have ended
+            advice = f"fencing confirm {node}` if it is off, or `hacore status"
         else:
             advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")

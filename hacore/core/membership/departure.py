@@ -46,8 +46,7 @@ COPY_TIMEOUT_S = 30.0
 def leave_pair(takeover: Takeover) -> RequestGenerator[None]:
     """Give up this machine's vote, if the table allows that. The caller must have locked the member."""
     takeover.is_leaving = True
-    node, address = (yield from LoadConfig()).node, (yield from etcd_member.read_own_address())
-    yield from _DepartureSteps(node, address, takeover).run_round()
+    yield from _DepartureSteps((yield from LoadConfig()).node, takeover).run_round()
 
 
 def can_leave(snapshot: Snapshot, node: str) -> bool:
@@ -67,8 +66,8 @@ class _DepartureSteps(TakeoverSteps):
     _peer: EtcdMember
     """The two members at the time of the claim."""
 
-    def __init__(self, node: str, address: str, takeover: Takeover) -> None:
-        super().__init__(node, address, takeover)
+    def __init__(self, node: str, takeover: Takeover) -> None:
+        super().__init__(node, takeover)
         self._has_claimed = False
         self._steps |= {
             protocol.FORGET_CURRENT: lambda: iter(RemovePath(CURRENT_FILE)),

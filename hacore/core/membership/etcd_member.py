@@ -24,7 +24,6 @@ from hacore.core.membership.machine_requests import (
     HasPath,
     ListMembers,
     MakeDirectory,
-    PromoteLearner,
     ReadFile,
     RemoveMember,
     RemovePath,
@@ -204,6 +203,17 @@ def read_own_address() -> RequestGenerator[str]:
     return find_host((yield from read_setting("ETCD_INITIAL_ADVERTISE_PEER_URLS")))
 
 
+def move_to_address(address: str) -> RequestGenerator[None]:
+    """Stop the member, and put this address into its settings. etcd's list of members still has the old one."""
+    old = yield from read_own_address()
+    yield from stop_unit("etcd", STOP_TIMEOUT_S)
+    for path in (DECISION_FILE, SETTINGS_FILE):  # in this order, because the last one has the old address
+        if text := (yield from ReadFile(path)):
+            for port in (CLIENT_PORT, PEER_PORT, FORCED_PORT):
+                text = text.replace(format_url(old, port), format_url(address, port))
+            yield from WriteFile(path, text)
+
+
 def read_generation() -> RequestGenerator[int]:
     text = (yield from ReadFile(GENERATION_FILE)).strip()
     return int(text) if text.isdecimal() else 0
@@ -241,15 +251,14 @@ def find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:
 # ------------------------------------------------------------------------------------------------------- joining
 
 
-def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
-    """Give this machine a voting member, as `hacore join` does. ``replaces``: discard one that does not work."""
-    if replaces and (yield from HasPath(DATA_DIRECTORY)) and not (yield from _is_working(address)):
+def discard_failing_member(endpoints: Sequence[str], address: str) -> RequestGenerator[None]:
+    """Remove this machine's member and put its data aside, unless it works."""
+    if (yield from HasPath(DATA_DIRECTORY)) and not (yield from _is_working(address)):
         # The removal needs a quorum, so it shows that the others have all data.
         if damaged := find_member((yield from ListMembers(endpoints)), address):
             yield from RemoveMember(endpoints, damaged.id)
         aside = yield from put_data_aside()
         yield from ReportStep(f"the data of the old etcd member is now in {aside}")
-    yield from add_member(endpoints, name, address)
 
 
 def _is_working(address: str) -> RequestGenerator[bool]:
@@ -258,8 +267,8 @@ def _is_working(address: str) -> RequestGenerator[bool]:
     return own is not None and (own.is_learner or (yield from has_quorum(address)))
 
 
-def add_member(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[None]:
-    """Add the member as a learner, start it, and promote it."""
+def add_learner(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[None]:
+    """Add the member without a vote, unless it is listed, and start it."""
     peer_url = format_url(address, PEER_PORT)
     # A member that has lost its data must get a new id: under the old one, it could vote twice in an election.
     if not (yield from has_etcd_data()):
@@ -271,7 +280,6 @@ def add_member(endpoints: Sequence[str], name: str, address: str) -> RequestGene
     if not (yield from has_etcd_data()):
         yield from _take_generation(others.values())
     yield from start_etcd_member(name, address, others | {name: peer_url})
-    yield from PromoteLearner(endpoints, peer_url)
 
 
 def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:

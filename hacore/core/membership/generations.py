@@ -18,6 +18,7 @@ import msgspec
 
 from hacore.core.documents.generation import generation_of
 from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
+from hacore.core.documents.shape import permits_takeover
 from hacore.core.evidence.reset import is_explicit
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation
@@ -96,8 +97,11 @@ def explain_refusal(snapshot: Snapshot | None, *, needs_note: bool) -> RequestGe
 
 def _lacks_note(snapshot: Snapshot) -> RequestGenerator[bool]:
     # A pair may have begun or ended while this machine was off, and only its daemons correct hacore.toml.
-    if snapshot[PAIR_KEY].value is not True or not (yield from etcd_member.has_etcd_data()):
+    if not snapshot[PAIR_KEY].value or not (yield from etcd_member.has_etcd_data()):
         return False
+    # While a pair ends, its machines have no notes. Only a lone voter then lacks evidence about its peer.
+    if not permits_takeover(snapshot):
+        return (yield from etcd_member.is_only_voter((yield from etcd_member.read_own_address())))
     return (yield from LoadConfig()).is_pair and not (yield from HasPath(etcd_member.CURRENT_FILE))
 
 

@@ -190,6 +190,13 @@ class AskMembers(MachineRequest[list[EtcdMember]]):
 
 
 @dataclass
+class AskRevision(MachineRequest[int]):
+    """The revision that the member at this address has applied, also without a quorum; 0 if it is silent."""
+
+    address: str
+
+
+@dataclass
 class ListMembers(MachineRequest[list[EtcdMember]]):
     """The members of the cluster. This and the next four requests retry for a minute, and then raise StoreError."""
 

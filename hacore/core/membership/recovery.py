@@ -8,17 +8,18 @@ wrong since.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.generation import choose_generation
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATIC_STATS
+from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     AskMembers,
+    AskRevision,
     CallStore,
     FindListening,
     HasPath,
@@ -50,7 +51,7 @@ def recover_member(takeover: Takeover) -> RequestGenerator[None]:
     def is_recovered() -> RequestGenerator[bool]:
         if takeover.is_recovery_requested or (yield from HasPath(etcd_member.DECISION_FILE)):
             return False
-        return not config.is_pair or (yield from read_note()) is not None
+        return not config.is_pair or takeover.seen.pair_ends or (yield from read_note()) is not None
 
     def advance() -> RequestGenerator[bool]:
         if not (yield from is_recovered()):
@@ -60,7 +61,7 @@ def recover_member(takeover: Takeover) -> RequestGenerator[None]:
     if not (yield from HasPath(etcd_member.DECISION_FILE)):
         if not (yield from HasPath(etcd_member.OUTDATED_FILE)):  # such a member does not start
             members = yield from _ask_own_member(address)
-            if (yield from _is_serving_alone(address)) and (yield from is_recovered()):
+            if (yield from _is_serving_alone(address, members)) and (yield from is_recovered()):
                 return
         yield from _refuse_others(members)
         yield from _refuse_powered(config.node)
@@ -69,9 +70,16 @@ def recover_member(takeover: Takeover) -> RequestGenerator[None]:
         takeover.is_recovery_requested = True
     elif (yield from etcd_member.may_be_old()):  # the others may have returned since the interruption
         yield from _refuse_others([])
-    steps = _RecoverySteps(config.node, address, takeover, members)
+    steps = _RecoverySteps(config.node, takeover, members)
     if not (yield from poll(advance, FORCE_TIMEOUT_S)):
         raise OperationFailedError("etcd does not continue alone; see `journalctl -u etcd`, then try again")
+
+
+def change_address(address: str) -> RequestGenerator[None]:
+    """Stop node and member, and let the member start at another address. Raises RefusedError if a machine answers."""
+    yield from _refuse_others([])
+    yield from control_unit("stop", "hacore")  # its daemons would keep calling the old addresses
+    yield from etcd_member.move_to_address(address)
 
 
 def _ask_own_member(address: str) -> RequestGenerator[list[EtcdMember]]:
@@ -79,16 +87,17 @@ def _ask_own_member(address: str) -> RequestGenerator[list[EtcdMember]]:
     yield from etcd_member.release_member()
     yield from poll(lambda: iter(AskMembers(address)), MEMBER_START_S)
     members = yield from AskMembers(address)
-    if not (own := etcd_member.find_member(members, address)) or own.is_learner:
+    name = yield from etcd_member.read_setting("ETCD_NAME")  # the list may still have an old address
+    if not any(member.name == name and not member.is_learner for member in members):
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")
     return members
 
 
-def _is_serving_alone(address: str) -> RequestGenerator[bool]:
+def _is_serving_alone(address: str, members: list[EtcdMember]) -> RequestGenerator[bool]:
     """Whether the member confirms calls as the only voter. Raises RefusedError if it does so with others."""
     if not (yield from poll(lambda: etcd_member.has_quorum(address), ELECTION_S)):
         return False
-    if not (yield from etcd_member.is_only_voter(address)):
+    if len([member for member in members if not member.is_learner]) > 1:
         raise RefusedError("the store has a quorum; for a lost machine or a failed service, see `hacore status`")
     return True
 
@@ -96,8 +105,8 @@ def _is_serving_alone(address: str) -> RequestGenerator[bool]:
 class _RecoverySteps(TakeoverSteps):
     """Adds the actions that only `hacore recover` has. The operator's confirmation takes the place of the devices."""
 
-    def __init__(self, node: str, address: str, takeover: Takeover, members: list[EtcdMember]) -> None:
-        super().__init__(node, address, takeover)
+    def __init__(self, node: str, takeover: Takeover, members: list[EtcdMember]) -> None:
+        super().__init__(node, takeover)
         self._members = members
         self._steps[protocol.STOP_NODE] = lambda: control_unit("stop", "hacore")
         self._steps[protocol.RECORD_RECOVERY] = self._record_recovery
@@ -131,21 +140,40 @@ def _refuse_powered(own_node: str) -> RequestGenerator[None]:
 
 def _refuse_others(members: list[EtcdMember]) -> RequestGenerator[None]:
     urls = [*(yield from LoadConfig()).endpoints, *(member.peer_url for member in members)]
-    yield from _refuse_answers(map(etcd_member.find_host, urls))
+    yield from _refuse_answers(map(etcd_member.find_host, urls), members)
 
 
-def _refuse_answers(etcd_addresses: Iterable[str]) -> RequestGenerator[None]:
-    """Raise RefusedError if an etcd member or a CRM answers on another machine."""
-    found = [f"etcd at {host}" for host in (yield from FindListening(sorted({*etcd_addresses})))]
-    found += yield from PingNodes()
-    if found:
+def _refuse_answers(etcd_addresses: Iterable[str], members: Sequence[EtcdMember] = ()) -> RequestGenerator[None]:
+    """Raise RefusedError if an etcd member or a CRM answers on another machine. ``members``: as this one lists them."""
+    listening = yield from FindListening(sorted({*etcd_addresses}))
+    if listening and members:
+        yield from _refuse_survivors(listening, {etcd_member.find_host(it.peer_url): it.name for it in members})
+    if found := [*(f"etcd at {host}" for host in listening), *(yield from PingNodes())]:
         raise RefusedError(f"{found[0]} still answers; switch that machine off, or see `hacore doctor`")
+
+
+def _refuse_survivors(others: list[str], names: Mapping[str, str]) -> RequestGenerator[None]:
+    """Raise RefusedError with the survivor that has the newest data, if all can be compared. ``names``: by address."""
+    revisions = {}
+    for host in ((yield from etcd_member.read_own_address()), *others):  # of equal ones, this machine continues
+        revisions[host] = yield from AskRevision(host)
+        # A member with a quorum may have been recovered already. Its revision then belongs to another history.
+        if not revisions[host] or not names.get(host) or (yield from etcd_member.has_quorum(host)):
+            return
+    newest = max(revisions, key=revisions.__getitem__)
+    listed = ", ".join(f"{names[host]} {revision}" for host, revision in revisions.items())
+    rest = ", ".join(names[host] for host in revisions if host != newest)
+    raise RefusedError(
+        f"several machines have survived, and {names[newest]} has the newest data (revisions: {listed}); "
+        f"run `systemctl poweroff` on {rest}, and then `hacore recover` on {names[newest]}; "
+        f"afterwards boot {rest}, and run `hacore join root@{newest} --replace` there"
+    )
 
 
 # ----------------------------------------------------------------------------------------------------- restoring
 
 
-SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS, PAIR_KEY)
+SAVED_KEYS = (SETTINGS, RESOURCES, RULES, STATIC_STATS)
 
 
 def select_documents(snapshot: Snapshot) -> dict[str, JSON]:

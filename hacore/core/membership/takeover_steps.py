@@ -20,13 +20,15 @@ from hacore.core.daemons.takeover import (
     distrust_replicas,
 )
 from hacore.core.documents.generation import GENERATION_KEY, raise_generation
-from hacore.core.documents.schema import MEMBERS, SETTINGS, STATUS, dump, members_of, settings_of
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS, STATUS, dump, members_of, settings_of
+from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, permits_takeover, record_withdrawal
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import HacoreError, StoreError
+from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.membership import etcd_member, generations
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
+    PEER_PORT,
     AskMembers,
     CallStore,
     HasCarrier,
@@ -36,6 +38,7 @@ from hacore.core.membership.machine_requests import (
     MonitorDevices,
     Pause,
     PingNodes,
+    PromoteLearner,
     ReadFile,
     RecordTakeover,
     RemovePath,
@@ -66,6 +69,7 @@ SETTLED_S = 5.0
 BY_HAND = "if the other machine is off, run `hacore recover`"
 MESSAGES = {
     "takeover.watching.current": "the store works",
+    "takeover.watching.withdraw": "the pair ends, so this machine no longer takes over",
     "takeover.watching.rejoin": "the other machine has continued alone; rejoining its store",
     "takeover.watching.maybe_old": f"waiting for the other machine, which may have newer data; {BY_HAND}",
     "takeover.watching.give_up": "the other machine was recovered without this one; giving up this machine's store",
@@ -114,12 +118,13 @@ def _compare_with_peer(seen: PairObservation) -> RequestGenerator[PairObservatio
 class TakeoverSteps:
     """Turns the requests of :class:`Takeover` into those of a machine. Reports each new step and problem."""
 
-    def __init__(self, node: str, address: str, takeover: Takeover) -> None:
-        self._node, self._address, self._takeover = node, address, takeover
+    def __init__(self, node: str, takeover: Takeover) -> None:
+        self._node, self._address, self._takeover = node, "", takeover
         self._snapshot, self._last_text = Snapshot({}, 0), ""
         self._finding = ""
         self._steps: dict[Action, Callable[[], RequestGenerator[None]]] = {
             protocol.NOTE_CURRENT: self._note_current,
+            protocol.WITHDRAW: self._withdraw,
             protocol.HOLD_MEMBER: etcd_member.hold_member,
             protocol.RELEASE_MEMBER: etcd_member.release_member,
             protocol.SWITCH_PEER_OFF: self._switch_peer_off,
@@ -134,6 +139,7 @@ class TakeoverSteps:
 
     def run_round(self) -> RequestGenerator[None]:
         """Run one round of the table. The caller must have locked the member."""
+        self._address = yield from etcd_member.read_own_address()  # `join` and `recover` can change it
         requests, answer = self._takeover.run_steps(), None
         while True:
             try:
@@ -212,7 +218,9 @@ class TakeoverSteps:
 
     def _observe_working_member(self, noted: PairSettings | None) -> RequestGenerator[PairObservation]:
         """Return the observation of a member that has just confirmed a call. If it is alone, so may be the peer."""
-        seen = PairObservation(member_confirms=True, noted=noted)
+        seen = PairObservation(member_confirms=True, pair_ends=not permits_takeover(self._snapshot), noted=noted)
+        if seen.pair_ends:
+            return seen
         if noted:
             return (yield from _compare_with_peer(seen)) if has_departed(self._snapshot, noted.peer) else seen
         voters = [member for member in (yield from AskMembers(self._address)) if not member.is_learner]
@@ -232,7 +240,7 @@ class TakeoverSteps:
 
     def _read_documents(self) -> RequestGenerator[bool]:
         """Return whether this machine's member has confirmed a read."""
-        read = Read((MEMBERS, SETTINGS, STATUS, heartbeat_key("")))
+        read = Read((MEMBERS, PAIR_KEY, SETTINGS, STATUS, heartbeat_key("")))
         answer = yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)
         if isinstance(answer, Snapshot):
             self._snapshot = answer
@@ -253,6 +261,11 @@ class TakeoverSteps:
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
         yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
         yield from etcd_member.note_working()
+
+    def _withdraw(self) -> RequestGenerator[None]:
+        yield from RemovePath(etcd_member.CURRENT_FILE)
+        if writes := record_withdrawal(self._snapshot, self._node):  # after a conflict, the next round tries again
+            yield from CallStore(Transact({PAIR_KEY: self._snapshot[PAIR_KEY].revision}, writes), self._address)
 
     def _switch_peer_off(self) -> RequestGenerator[None]:
         noted = self._takeover.seen.noted
@@ -283,7 +296,19 @@ class TakeoverSteps:
 
     def _rejoin(self) -> RequestGenerator[None]:
         endpoints = [etcd_member.format_url((yield from _find_peer_address()), CLIENT_PORT)]
+        yield from self._require_place()
         has_data = yield from HasPath(etcd_member.DATA_DIRECTORY)
         if has_data and not etcd_member.find_member((yield from ListMembers(endpoints)), self._address):
             yield from etcd_member.put_data_aside(is_outdated=True)
-        yield from etcd_member.add_member(endpoints, self._node, self._address)
+        yield from etcd_member.add_learner(endpoints, self._node, self._address)
+        yield from self._require_place()  # from now on, the learner keeps the others from becoming a pair
+        yield from PromoteLearner(endpoints, etcd_member.format_url(self._address, PEER_PORT))
+
+    def _require_place(self) -> RequestGenerator[None]:
+        """Raise RefusedError if this machine was removed or replaced, so that it could be the third voter of a pair."""
+        answer = yield from CallStore(Read((ETCD_KEY,)), (yield from _find_peer_address()))
+        if not isinstance(answer, Snapshot):
+            raise StoreError(f"the other machine's store does not answer: {answer.reason}")
+        urls = etcd_urls_of(answer)
+        if urls and urls.get(self._node) != etcd_member.format_url(self._address, CLIENT_PORT):
+            raise RefusedError("this machine was removed from the cluster; to add it, run `hacore join --replace`")

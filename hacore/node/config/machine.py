@@ -133,7 +133,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_pair(self) -> bool:
-        """Whether the cluster has only two machines, of which either may take over."""
+        """Whether the cluster was a pair when this machine last read the store. Only the store permits a takeover."""
         return isinstance(self.store, EtcdBackend) and self.store.pair
 
     @property

@@ -71,7 +71,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     """An etcd cluster, reached through any of its endpoints."""
 
     endpoints: tuple[str, ...]
-    """The URLs of etcd's members, all with https:// or all with http://."""
+    """The URLs of etcd's members, all with https:// or all with http://. If hacore has set etcd up, it updates them."""
     ca: str = ""
     """The file with the certificate of the authority that signed the members' certificates; required with https."""
     cert: str = ""
@@ -89,7 +89,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     prefix: str = "/hacore/"
     """All keys of this cluster begin with it."""
     pair: bool = False
-    """Whether the cluster has only two machines, of which either may take over. Only `hacore create` may set this."""
+    """Whether the cluster is a pair: a copy of what the store says, which hacore keeps up to date."""
 
     timing: ClassVar[Mapping[str, float]] = {
         "round_s": 0.5,
@@ -120,7 +120,7 @@ class EtcdBackend(StoreBackend, frozen=True):
             raise ValueError("prefix: must end with a slash")
 
     def open_for_daemon(self, directory: Path, timeout: CallTimeout, on_change: Callable[[], None]) -> Store:
-        return self.open(directory, timeout.shortest_s, adaptive=timeout, on_change=on_change)
+        return self.open(directory, timeout.shortest_s, adaptive=timeout, on_change=on_change, follows_members=True)
 
     def open(self, directory: Path, timeout_s: float, **options: Any) -> Store:
         from hacore.node.stores.etcd import EtcdStore
@@ -131,8 +131,6 @@ class EtcdBackend(StoreBackend, frozen=True):
         tls = TlsFiles(ca, cert, key) if ca else None
         if self.user and self.user == self.metrics_user:
             options["forbidden_key"] = SECRET_KEY
-        else:
-            options["needs_barriers"] = self.pair
         try:
             return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:

@@ -34,6 +34,7 @@ from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
 from hacore.node.runtime.generation_watch import GenerationWatch
 from hacore.node.runtime.lease_messages import LeaseServer, PeerDirectory
+from hacore.node.runtime.shape_keeper import ShapeKeeper
 from hacore.node.runtime.timing_watch import TimingWatch
 from hacore.services.registry import describe_service
 
@@ -62,6 +63,7 @@ class CrmHost(DaemonHost[Crm]):
         self.generations = GenerationWatch(directory, crm.node, self.store, self.fencing.list_powered)
         self.peers.receive_notice = self.generations.receive_notice
         self.timing_watch = TimingWatch(directory, crm.node, crm.timing, init_pid)
+        self.shape = ShapeKeeper(directory, self.warn)
         self.votes = VoteCounter(
             lambda: self.config.store.count_votes(directory, PeerDirectory.of(crm.snapshot).index_addresses())
         )
@@ -78,6 +80,7 @@ class CrmHost(DaemonHost[Crm]):
         self.fencing.monitor_devices(self.daemon.node, snapshot)
         self.generations.observe(snapshot)
         self.timing_watch.observe(snapshot)
+        self.shape.observe(snapshot)
 
     def follow_round(self) -> None:
         master = Lock.from_document(self.daemon.mastership.lock).owner

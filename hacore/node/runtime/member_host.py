@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from hacore.core.errors import HacoreError, RefusedError, StoreError
-from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
@@ -41,7 +40,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.history.history_store import record_command, record_takeover
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
 from hacore.node.stores import Store
-from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_members
+from hacore.node.stores.etcd_admin import EtcdAdmin, read_applied_revision, read_known_members
 from hacore.node.stores.etcd_connection import TlsFiles
 
 A = TypeVar("A")
@@ -87,7 +86,8 @@ class MemberHost:
             requests.CallStore: self._call_store,
             requests.RecordCommand: lambda it: record_command(self._connect("", CLIENT_PORT), it.text, ""),
             requests.RecordTakeover: lambda it: record_takeover(self._connect(it.address, it.port), it),
-            requests.AskMembers: lambda it: _ask_members(it.address),
+            requests.AskMembers: lambda it: _ask_as_peer(read_known_members, it.address),
+            requests.AskRevision: lambda it: _ask_as_peer(read_applied_revision, it.address),
             requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
             requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
@@ -187,9 +187,9 @@ def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "
     return EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
 
 
-def _ask_members(address: str) -> list[EtcdMember]:
+def _ask_as_peer(read: Callable[[str, TlsFiles, float], A], address: str) -> A:
     tls = TlsFiles(*(Path(ETCD_DIRECTORY, name) for name in ("ca.pem", "member.pem", "member.key")))
-    return read_known_members(format_url(address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
+    return read(format_url(address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
 
 
 def is_listening(address: str) -> bool:

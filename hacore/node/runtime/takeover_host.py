@@ -17,7 +17,7 @@ from hacore.core.documents.schema import FenceDevice, dump
 from hacore.core.errors import RefusedError
 from hacore.core.evidence.reset import PowerHistory, is_explicit
 from hacore.core.membership.departure import leave_pair
-from hacore.core.membership.etcd_member import CURRENT_FILE, read_own_address
+from hacore.core.membership.etcd_member import CURRENT_FILE
 from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.protocol.requests import Handlers
@@ -45,7 +45,7 @@ def run_takeover(directory: Path) -> NoReturn:
         systemd.notify(text)
 
     host = MemberHost(directory, report, PeerDevices(directory).handlers)
-    steps = TakeoverSteps(load_config(directory).node, host.run(read_own_address()), Takeover())
+    steps = TakeoverSteps(load_config(directory).node, Takeover())
     systemd.notify("examining the store")
     while True:
         began_s = now_s()

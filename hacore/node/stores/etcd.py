@@ -20,6 +20,7 @@
 8. **In a pair, a barrier follows each call.** An etcd member that is forced to continue alone keeps only the entries
    that its log marks as committed, and that mark reaches the disk with the next entry of the same leader. The barrier
    is such an entry, and changes nothing. So whatever a call has written or shown is then kept by either member.
+   Each transaction itself looks for the document of a pair, so no client misses the moment at which a pair begins.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.shape import ETCD_KEY, endpoints_of
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -49,7 +52,8 @@ class EtcdStore:
     ``tls`` is for https endpoints; ``login`` is a user and a password. With ``adaptive``, calls may take
     longer than ``timeout_s`` while etcd is slow. A thread calls ``on_change`` whenever :meth:`has_changed` may have
     become true. Reads skip the document ``forbidden_key``, because etcd refuses a range with any key that the user may
-    not read. ``needs_barriers``: see rule 8. It connects at the first call.
+    not read; that user may not write barriers either. With ``follows_members``, the endpoints are replaced by those in
+    the documents that are read. It connects at the first call.
     """
 
     def __init__(
@@ -61,15 +65,15 @@ class EtcdStore:
         tls: TlsFiles | None = None,
         login: tuple[str, str] | None = None,
         forbidden_key: str = "",
-        needs_barriers: bool = False,
+        follows_members: bool = False,
         adaptive: CallTimeout | None = None,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self._prefix = encode_key(prefix)
         self._forbidden_key = self._prefix + forbidden_key.encode() if forbidden_key else b""
-        self._needs_barriers = needs_barriers
-        probe = {"success": [self._empty_range()]}
+        self._follows_members = follows_members
+        probe = {"success": [self._pair_range()]}
         self.gateway = Gateway(endpoints, timeout_s, tls=tls, login=login, probe=probe, adaptive=adaptive)
         self._decoder = DocumentDecoder()
         self._watch = EtcdWatch(self.gateway, self._prefix, on_change)
@@ -91,6 +95,8 @@ class EtcdStore:
             answer, _ = self._read_since(_NOTHING, prefixes)
         if isinstance(answer, Snapshot):
             self._bases[prefixes] = began_s, answer
+            if self._follows_members and answer[ETCD_KEY].revision != basis[ETCD_KEY].revision:
+                self.gateway.replace_endpoints(endpoints_of(answer))
         return answer
 
     def _read_since(self, basis: Snapshot, prefixes: tuple[str, ...]) -> tuple[Snapshot | Unavailable, bool]:
@@ -99,7 +105,7 @@ class EtcdStore:
         ranges = [part for keys in whole for part in leave_out_key(keys, self._forbidden_key)]
         newer = {"min_mod_revision": basis.revision + 1}
         requests = [_range_request(start, range_end=_to_base64(end), **newer) for start, end in ranges]
-        answer = self._call({"success": [self._empty_range(), *requests]}, idempotent=True)
+        answer = self._call({"success": [self._pair_range(), *requests]}, idempotent=True)
         if isinstance(answer, Unavailable):
             return answer, True
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
@@ -117,9 +123,8 @@ class EtcdStore:
         keys = {key: self._prefix + encode_key(key) for key in [*checks, *writes]}
         request = {
             "compare": [_revision_check(keys[key], revision) for key, revision in checks.items()],
-            "success": [_write_request(key, keys[key], value) for key, value in writes.items()]
-            or [self._empty_range()],
-            "failure": [self._empty_range(), *(_range_request(keys[key], keys_only=True) for key in checks)],
+            "success": [self._pair_range(), *(_write_request(key, keys[key], it) for key, it in writes.items())],
+            "failure": [self._pair_range(), *(_range_request(keys[key], keys_only=True) for key in checks)],
         }
         answer = self._call(request, idempotent=not writes)
         if isinstance(answer, Unavailable):
@@ -152,7 +157,7 @@ class EtcdStore:
         confirmed = self._highest_revision  # read before the call, because calls of other threads may overtake it
         try:
             answer = self.gateway.call(TRANSACTION_PATH, request, idempotent=idempotent)
-            if self._needs_barriers:
+            if not self._forbidden_key and int(answer["responses"][0]["response_range"].get("count", 0)):
                 self._write_barrier(answer["header"]["raft_term"])
         except NoAnswerError as problem:
             self._backoff_until_s = now_s() + self.gateway.timeout_s
@@ -180,9 +185,9 @@ class EtcdStore:
         key, text = b64decode(found["key"])[len(self._prefix) :], b64decode(found.get("value", ""))
         return self._decoder.decode(key, text, int(found["mod_revision"]))
 
-    def _empty_range(self) -> dict[str, Any]:
-        """Return a range that matches no document; it makes a transaction linearizable (rule 2)."""
-        return _range_request(self._prefix, count_only=True)
+    def _pair_range(self) -> dict[str, Any]:
+        """Return the first range of each transaction. It shows a pair (rule 8), and is linearizable (rule 2)."""
+        return _range_request(self._prefix + PAIR_KEY.encode(), count_only=True)
 
 
 def _to_base64(data: bytes) -> str:

@@ -94,6 +94,16 @@ class EtcdAdmin:
 
         self.retry("move etcd's leader", move)
 
+    def update_peer_url(self, name: str, peer_url: str) -> None:
+        """Announce the new address of a voter. etcd 3.4 and 3.5.16 would list an updated learner as a voter."""
+
+        def update(call: Call) -> None:
+            for etcd_member in _list_etcd_members(call):
+                if etcd_member.name == name and etcd_member.peer_url != peer_url and not etcd_member.is_learner:
+                    call("cluster/member/update", {"ID": etcd_member.id, "peerURLs": [peer_url]})
+
+        self.retry("change the address of the etcd member", update)
+
     def remove(self, etcd_member_id: str) -> None:
         def remove(call: Call) -> None:
             if etcd_member_id in {etcd_member.id for etcd_member in _list_etcd_members(call)}:
@@ -128,11 +138,24 @@ def _list_etcd_members(call: Call) -> list[EtcdMember]:
 
 def read_known_members(peer_url: str, tls: TlsFiles | None, timeout_s: float) -> list[EtcdMember]:
     """Return the list that an etcd member shows to its peers, also without a quorum; empty if it does not answer."""
+    listed = _fetch_as_peer(peer_url, tls, timeout_s, "/members") or ()
+    return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
+
+
+def read_applied_revision(peer_url: str, tls: TlsFiles | None, timeout_s: float) -> int:
+    """Return the revision of an etcd member; 0 if it does not answer.
+
+    A member that has started without a quorum does not serve its port for clients, and accepts no login.
+    """
+    answer = _fetch_as_peer(peer_url, tls, timeout_s, "/members/hashkv", body="{}")
+    return int(answer["header"]["revision"]) if answer else 0
+
+
+def _fetch_as_peer(peer_url: str, tls: TlsFiles | None, timeout_s: float, path: str, body: str | None = None) -> Any:
     gateway = Gateway((peer_url,), timeout_s, tls=tls, login=None, probe={}, adaptive=None)
     with closing(gateway), suppress(NoAnswerError, StoreError, ValueError):
-        listed = json.loads(gateway.fetch(gateway.endpoints[0], "/members"))
-        return parse_etcd_members({"members": [{**entry, "ID": str(entry["id"])} for entry in listed]})
-    return []
+        return json.loads(gateway.fetch(gateway.endpoints[0], path, body))
+    return None
 
 
 def check_voters(gateway: Gateway) -> list[EtcdMemberHealth]:

@@ -178,10 +178,10 @@ class EtcdConnection:
         self.reusable = not answer.will_close
         return answer
 
-    def get(self, path: str, until_s: float) -> http.client.HTTPResponse:
+    def get(self, path: str, until_s: float, body: str | None = None) -> http.client.HTTPResponse:
         """Request a page, such as ``/metrics``, and return the response. The connection is not reused."""
         self._sock.until_s, self.reusable = until_s, False
-        self._http.request("GET", path)
+        self._http.request("GET", path, body)
         return self._http.getresponse()
 
     def extend_deadline(self, until_s: float) -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import http.client
 import json
-from contextlib import closing
+from collections.abc import Sequence
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
@@ -76,14 +77,26 @@ class Gateway:
         adaptive: CallTimeout | None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
-        self.endpoints = [EtcdEndpoint(url) for url in urls]
         self.timeout_s = timeout_s
-        self.tls, self._login, self._adaptive = tls, login, adaptive
+        self.tls, self._login, self._probe, self._adaptive = tls, login, probe, adaptive
         self.token = ""
-        self._pools = {endpoint: ConnectionPool(endpoint, tls) for endpoint in self.endpoints}
-        self._logins = {endpoint: BackgroundTask(partial(self._log_in, endpoint)) for endpoint in self.endpoints}
-        send_probe = partial(self._send_probe, probe)
-        self.ranking = EndpointRanking(self.endpoints, send_probe, timeout_s, adaptive)
+        self._pools: dict[EtcdEndpoint, ConnectionPool] = {}
+        self._logins: dict[EtcdEndpoint, BackgroundTask] = {}
+        self._use_endpoints(urls)
+
+    def replace_endpoints(self, urls: Sequence[str]) -> None:
+        """Send later calls to these etcd members. An empty or invalid list is ignored."""
+        if urls and {*urls} != {endpoint.url for endpoint in self.endpoints}:
+            with suppress(ValueError):
+                self._use_endpoints(urls)
+
+    def _use_endpoints(self, urls: Sequence[str]) -> None:
+        """Keep the pools of all earlier endpoints, because calls in progress may still use them."""
+        known = {endpoint.url: endpoint for endpoint in self._pools}
+        self.endpoints = [known.get(url) or EtcdEndpoint(url) for url in urls]
+        self._pools = {it: ConnectionPool(it, self.tls) for it in self.endpoints} | self._pools
+        self._logins = {it: BackgroundTask(partial(self._log_in, it)) for it in self.endpoints} | self._logins
+        self.ranking = EndpointRanking(self.endpoints, self._send_probe, self.timeout_s, self._adaptive)
 
     def call(self, path: str, message: Message, *, idempotent: bool) -> dict[str, Any]:
         """Return the answer to ``message``. An ``idempotent`` request may be sent to several etcd members.
@@ -103,7 +116,8 @@ class Gateway:
 
     def _ask_in_turn(self, path: str, message: Message, until_s: float, *, idempotent: bool) -> dict[str, Any]:
         """Return the first answer. Each endpoint but the last gets half of the time left, so that all are tried."""
-        endpoints, problem = self.ranking.list_endpoints(), NoAnswerError("timed out", sent=False)
+        ranking = self.ranking  # another thread may replace it
+        endpoints, problem = ranking.list_endpoints(), NoAnswerError("timed out", sent=False)
         for endpoint in endpoints:
             began_s = now_s()
             if began_s >= until_s:
@@ -113,19 +127,19 @@ class Gateway:
                 answer = self._ask(endpoint, path, message, share_s, share_s if idempotent else until_s)
             except NoAnswerError as error:
                 problem = error
-                self.ranking.mark_failed(endpoint)
+                ranking.mark_failed(endpoint)
                 if error.sent and not idempotent:
                     break
             else:
-                self.ranking.mark_working(endpoint)
+                ranking.mark_working(endpoint)
                 return answer
         raise problem
 
-    def fetch(self, endpoint: EtcdEndpoint, path: str) -> str:
+    def fetch(self, endpoint: EtcdEndpoint, path: str, body: str | None = None) -> str:
         """Return a page of one endpoint that needs no login. Raises NoAnswerError or StoreError, like :meth:`call`."""
         until_s = now_s() + self.timeout_s
         with as_no_answer(endpoint, sent=True), closing(EtcdConnection(endpoint, self.tls, until_s)) as connection:
-            response = connection.get(path, until_s)
+            response = connection.get(path, until_s, body)
             if response.status != http.client.OK:
                 raise StoreError(f"{endpoint.url}{path} answers with HTTP {response.status}")
             return response.read().decode()
@@ -135,8 +149,8 @@ class Gateway:
         for pool in self._pools.values():
             pool.close()
 
-    def _send_probe(self, probe: Message, endpoint: EtcdEndpoint, until_s: float) -> None:
-        self._ask(endpoint, TRANSACTION_PATH, probe, until_s, until_s)
+    def _send_probe(self, endpoint: EtcdEndpoint, until_s: float) -> None:
+        self._ask(endpoint, TRANSACTION_PATH, self._probe, until_s, until_s)
 
     def _ask(
         self, endpoint: EtcdEndpoint, path: str, message: Message, connect_s: float, until_s: float

@@ -18,7 +18,9 @@ from typing import Any, NamedTuple
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import PAIR_SIZE
+from hacore.core.documents.schema import MEMBERS, PAIR_SIZE
+from hacore.core.errors import RefusedError
+from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import PROBE_FILE
 from hacore.core.protocol import properties
@@ -28,6 +30,7 @@ from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_handlers import Wait
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.state_checker import ConvergenceError
 
 PAIR_FAULTS = (
@@ -44,9 +47,11 @@ PAIR_FAULTS = (
     "lost_data",
     "lost_all",
 )
-CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data")
+CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data", "shape_change")
 POWER_LAGS_S = ((0.0, 1.5), (5.0, 5.0), (9.0, 15.0))
 """Each run draws one. A Redfish device has needed 11 s, and the agents allow 20 s."""
+JOIN_S = 6.0
+"""Longer than a join takes."""
 OUTAGE_S, FIRMWARE_S = (10.0, 90.0), (60.0, 300.0)
 SECOND_REBOOT_S = (0.1, 10.0, 300.0)
 """Each run draws the limit for how much later the second machine reboots."""
@@ -107,6 +112,8 @@ class MemberFaultRun(FaultRun):
         sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
         sim.power_lag_s = self._rng.choice(POWER_LAGS_S)
         sim.machines[self._survivor].ignores_stops = self._rng.random() < 1 / 4
+        if self.kind == "shape_change":
+            sim.require_devices()
         sim.start_cluster(self.services, timing=sim.timing.settings())
         sim.write(REPLICA_KEY, {"current": list(sim.nodes)})
         self._await_convergence()
@@ -273,12 +280,50 @@ class MemberFaultRun(FaultRun):
         self._repeat_command(name, partial(self._confirm, partial(sim.restore, name, backup)))
         self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore restore`")
 
+    def _strike_shape_change(self) -> None:
+        """Remove the last machine, which makes a pair of three. Another one is cut off while a new one joins."""
+        sim = self.sim
+        *remaining, last = sorted(sim.nodes)
+        self._survivor, other = self._rng.sample(remaining, 2)
+        self._others = [name for name in sim.nodes if name != self._survivor]
+        self._inject(f"{last} is replaced by an empty machine", partial(sim.replace_machine, last))
+        self._expect(lambda: self._is_serving() and self._try_to_write_nodes(remaining), f"{last} cannot be removed")
+        self._repeat_command(self._survivor, partial(sim.remove_voter, self._survivor, last))
+        sim.run(self._rng.uniform(0, RETURN_S / 4))
+        self._wait_for(lambda: sim.nodes[last].powered)
+        if (takeover := sim.machines[other].processes.get("takeover")) and self._rng.random() < 1 / 2:
+            sim.pause(takeover, JOIN_S)  # so it has not read that the pair ends
+        command = sim.join(last, self._survivor)
+        sim.run(self._rng.uniform(0, JOIN_S))
+        peers = sim.nodes[other].unreachable_peers
+        self._inject(f"{other} reaches only the fence devices", partial(peers.update, {*sim.nodes} - {other}))
+        sim.run(3 * RETURN_S)
+        peers.clear()
+        self._wait_for(lambda: not command.process.alive)
+        for name in remaining:
+            sim.boot(name)
+        sim.run(RETURN_S)
+        inviter = next((name for name in remaining if sim.is_current(sim.machines[name])), self._survivor)
+        self._repeat_command(last, partial(sim.join, last, inviter))
+        self._expect(partial(self._try_to_write_nodes, sorted(sim.nodes)), f"{last} cannot be added")
+        self._old_machines = [name for name in remaining if name != inviter]  # it may have lost a takeover
+
     # ---------------------------------------------------------------------------------------------------- operator
 
     def _recover(self, name: str) -> None:
         self._old_machines = [other for other in self.sim.nodes if other != name]
         self._repeat_command(name, partial(self._confirm, partial(self.sim.recover, name)))
         self._expect(self._is_serving, f"{name} does not serve after `hacore recover`")
+
+    def _try_to_write_nodes(self, nodes: list[str]) -> bool:
+        """Change the nodes, unless a command would refuse that."""
+        before = self.sim.store.read(("",))
+        try:
+            check_change(before, with_documents(before, {MEMBERS: nodes}), describe_service)
+        except RefusedError:
+            return False
+        self.sim.write(MEMBERS, nodes)
+        return True
 
     def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
         for name in self._old_machines:

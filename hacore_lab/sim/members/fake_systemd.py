@@ -68,6 +68,11 @@ class SimMachine:
         return self.node.powered or bool(self.firmware_job)
 
     @property
+    def is_in_pair(self) -> bool:
+        """The setting ``pair`` in hacore.toml."""
+        return "hacore-takeover" in self.enabled_units
+
+    @property
     def is_stalled(self) -> bool:
         return STATE_DISK in self.node.hanging
 
@@ -137,17 +142,18 @@ class EtcdUnits:
             return False
         if is_forced:
             self._sim.log(machine.node.name, "etcd is FORCED to continue alone")
-            self._check_power_off(machine)
+            self._check_power_off(machine, data.state)
             data.force(has_barriers=bool(data.state.store[PAIR_KEY].value), is_confirmed=machine.is_confirmed)
         if data.log.is_unfinished and (server.accepts_peers or server.port == CLIENT_PORT):
             self._check_finished(machine, data.log)
         server.data = data
         return True
 
-    def _check_power_off(self, machine: SimMachine) -> None:
+    def _check_power_off(self, machine: SimMachine, state: RaftState) -> None:
+        names = {*members_of(state.store.read((MEMBERS,))), *(it.name for it in state.list_voters())}
         for other in self._machines:
             is_missed = other is not machine and other.node.powered and other.booted_s < machine.left_s
-            if is_missed and not machine.is_confirmed:
+            if is_missed and other.node.name in names and not machine.is_confirmed:
                 text = f"{machine.node.name} takes over, but {other.node.name} was not off after it could last reach it"
                 self._sim.checker.fail(properties.TRUE_CONFIRMATION, text)
 

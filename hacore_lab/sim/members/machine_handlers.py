@@ -57,7 +57,6 @@ class MachineControl(Simulator, ABC):
     """The simulator, as far as the handlers depend on it."""
 
     machines: dict[str, SimMachine]
-    is_pair: bool
     etcd: FakeEtcd
     etcd_units: EtcdUnits
     are_devices_cut: bool
@@ -102,7 +101,7 @@ class MachineHandlers:
             requests.CopyPath: self._copy_data,
             requests.MakeDirectory: lambda _: None,
             requests.SyncDirectory: self._sync,
-            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints, sim.is_pair),
+            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints, machine.is_in_pair),
             requests.Systemctl: self._run_systemctl,
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
             requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
@@ -110,6 +109,7 @@ class MachineHandlers:
             requests.RecordCommand: lambda _: self._call_store(requests.CallStore(Transact())),
             requests.RecordTakeover: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
             requests.AskMembers: self._ask_members,
+            requests.AskRevision: self._ask_revision,
             requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
             requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
             requests.PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
@@ -256,14 +256,21 @@ class MachineHandlers:
         return self._sim.write_through(group, request.call)
 
     def _ask_members(self, request: requests.AskMembers) -> RequestGenerator[list[EtcdMember]]:
-        server = next((it for it in self._sim.etcd.servers if it.address == request.address), None)
+        data = yield from self._ask_as_peer(request.address)
+        return list_members([data]) if data else []
+
+    def _ask_revision(self, request: requests.AskRevision) -> RequestGenerator[int]:
+        data = yield from self._ask_as_peer(request.address)
+        return data.state.store.read(()).revision if data else 0
+
+    def _ask_as_peer(self, address: str) -> RequestGenerator[MemberData | None]:
+        server = next((it for it in self._sim.etcd.servers if it.address == address), None)
         if server is None:
-            return []
+            return None
         is_reached = server.node.powered and self._server.is_linked(server)
         yield Wait(self._sim.latency_s if is_reached else CONNECT_TIMEOUT_S)
         # A forced member has no authority for its peers, but still shows its list.
-        data = self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
-        return list_members([data]) if data else []
+        return self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
 
     def _administer(self, endpoints: list[str], work: Callable[[list[MemberData]], A | None]) -> RequestGenerator[A]:
         """Try the work again and again, until it returns something."""

@@ -23,10 +23,11 @@ from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership import departure, etcd_member, generations, recovery
+from hacore.core.membership import departure, etcd_member, generations, recovery, shape_changes
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
@@ -94,11 +95,14 @@ class MachineSimulator(MachineControl):
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
         if self.is_pair:
-            self.required_settings = {
-                "fencing": {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
-            }
+            self.require_devices()
         seen_only = (*MachineRequest.__subclasses__(), QueryPeerPower)
         self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
+
+    def require_devices(self) -> None:
+        """Give each node a fence device when the cluster starts."""
+        devices: JSON = {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
+        self.required_settings = {"fencing": devices}
 
     def _create_members(self) -> RaftLog:
         """Set the machines up as `hacore create` and `hacore join` leave them."""
@@ -121,7 +125,11 @@ class MachineSimulator(MachineControl):
     def _list_own_units(self) -> list[str]:
         return ["hacore-takeover", "hacore"] if self.is_pair else ["hacore"]
 
+    def _list_client_urls(self) -> dict[str, str]:
+        return {name: format_url(machine.server.address, CLIENT_PORT) for name, machine in self.machines.items()}
+
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
+        self.write(ETCD_KEY, self._list_client_urls())
         if self.is_pair:
             self.write(PAIR_KEY, True)
         super().start_cluster(services, **self.required_settings | settings)
@@ -133,7 +141,7 @@ class MachineSimulator(MachineControl):
     def is_current(self, machine: SimMachine) -> bool:
         """Whether the member confirms calls to the newest store; in a pair, also whether that is noted."""
         group = self.etcd.find_serving(machine.server, machine.server.address)
-        is_noted = CURRENT_FILE in machine.disk.files or not self.is_pair
+        is_noted = CURRENT_FILE in machine.disk.files or not self.store[PAIR_KEY].value
         return is_noted and bool(group) and group[0].state.store is self.store
 
     def describe_store(self) -> object:
@@ -258,7 +266,7 @@ class MachineSimulator(MachineControl):
     def _end_shutdown(self, node: Node) -> None:
         """Run `hacore takeover --leave`, whose end continues the shutdown."""
         machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
-        if "hacore-takeover" in machine.enabled_units:
+        if machine.is_in_pair:
             self._spawn(machine, "departure", lambda host: self._lock_member(machine, "departure", host, steps))
         else:
             super()._end_shutdown(node)
@@ -375,7 +383,7 @@ class MachineSimulator(MachineControl):
 
     def _watch_peer(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
         """Run `hacore takeover`."""
-        steps = TakeoverSteps(machine.node.name, machine.server.address, self._make_takeover())
+        steps = TakeoverSteps(machine.node.name, self._make_takeover())
         while True:
             began_s = self.unskipped_s
             yield from self._lock_member(machine, "takeover", host, steps.run_round())
@@ -406,7 +414,7 @@ class MachineSimulator(MachineControl):
         self._spawn(machine, "notices", partial(self._watch_generation, machine))
 
     def _watch_generation(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Do what the GenerationWatch of a CRM does."""
+        """Do what the GenerationWatch and the ShapeKeeper of a CRM do."""
         snapshot, saved_revision = Snapshot({}, 0), 0
         while True:
             if (crm := machine.node.daemons.get("crm")) and not crm.paused:
@@ -414,11 +422,22 @@ class MachineSimulator(MachineControl):
                     yield from host.run(generations.leave_running_store(machine.highest_notice))
                 snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
                 self._send_notices(machine, snapshot)
+                self._follow_shape(machine, snapshot)
                 if snapshot[SETTINGS].revision != saved_revision:
                     with suppress(OSError):
                         yield from host.run(generations.save_devices(leave_out_invalid(snapshot)))
                         saved_revision = snapshot[SETTINGS].revision
             yield Wait(NOTICE_INTERVAL_S)
+
+    def _follow_shape(self, machine: SimMachine, snapshot: Snapshot) -> None:
+        if snapshot[PAIR_KEY].value and not machine.is_in_pair:
+            machine.enabled_units.add("hacore-takeover")
+            self.start_unit(machine, "hacore-takeover")
+        elif snapshot[ETCD_KEY].value and not snapshot[PAIR_KEY].value and machine.is_in_pair:
+            machine.enabled_units.remove("hacore-takeover")
+            if process := machine.processes.get("takeover"):
+                self.finish(process, None)
+            machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> bool:
         """Send the generation to the lost machines. Returns whether the daemons of one of them have a lower one."""
@@ -459,7 +478,7 @@ class MachineSimulator(MachineControl):
         """Run `hacore recover --yes`."""
         machine, steps = self.machines[name], recovery.recover_member(self._make_takeover())
         machine.is_confirmed = True
-        if self.is_pair:
+        if machine.is_in_pair:
             self.start_unit(machine, "hacore-takeover")
         return self._run_command(name, "recover", lambda host: self._lock_member(machine, "command", host, steps))
 
@@ -480,21 +499,33 @@ class MachineSimulator(MachineControl):
             yield from host.run(etcd_member.start_etcd_member(name, server.address, peer_urls))
             return [name]
 
-        def run(host: MachineHandlers) -> RequestGenerator[list[str]]:
+        def run(host: MachineHandlers) -> RequestGenerator[None]:
             host.ping_authority, host.handlers[recovery.CreateStore] = backup.authority, partial(create_store, host)
             addresses, is_repeated = [it.address for it in self.etcd.servers], server.authority > backup.authority
             documents = {
+                ETCD_KEY: self._list_client_urls(),
                 **backup.documents,
                 GENERATION_KEY: dump(Generation(choose_generation(backup.generation, self.now))),
             }
-            return host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
+            yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
+            yield from host.run(shape_changes.settle_pair([format_url(server.address, CLIENT_PORT)]))
 
         return self._run_command(name, "restore", run)
+
+    def remove_voter(self, name: str, removed: str) -> OperatorCommand:
+        """Run `hacore member remove` for a machine that is off, and is no node any more."""
+        endpoints = [format_url(self.machines[name].server.address, CLIENT_PORT)]
+
+        def run(host: MachineHandlers) -> RequestGenerator[None]:
+            yield from host.run(shape_changes.remove_voter(endpoints, removed))
+            yield from host.run(shape_changes.settle_pair(endpoints))
+
+        return self._run_command(name, f"member remove {removed}", run)
 
     def join(self, name: str, inviter: str) -> OperatorCommand:
         """Run `hacore join INVITER --replace`."""
         machine = self.machines[name]
         machine.server.authority = self.machines[inviter].server.authority
         endpoints = [format_url(self.machines[inviter].server.address, CLIENT_PORT)]
-        steps = etcd_member.join_member(endpoints, name, machine.server.address, replaces=True)
+        steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
         return self._run_command(name, "join", lambda host: self._lock_member(machine, "command", host, steps))

@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 
 from hacore_lab.sim.faults.member_faults import CLUSTER_FAULTS, CRASH_EFFECTS, PAIR_FAULTS, Crash, MemberFaultRun
+from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -40,3 +41,18 @@ def test_one_store_serves_after_a_crash_at_each_call(kind: str, nodes: int, effe
 def test_takeover_and_rejoin_survive_a_crash_at_each_call(effect: str) -> None:
     for calls in range(1, run(0, "power_loss", 2, None) + 1):
         run(0, "power_loss", 2, Crash(calls, effect))
+
+
+@pytest.mark.parametrize("asked", ["n1", "n2"])
+def test_recover_names_the_survivor_with_the_newest_data(asked: str) -> None:
+    sim = MachineSimulator(0, nodes=5)
+    sim.start_cluster(SERVICES)
+    sim.run(20)
+    sim.machines["n1"].stop_etcd(sim.now)
+    sim.run(20)
+    for name in ("n3", "n4", "n5"):
+        sim.power_off(name, "power")
+    sim.run(120)  # the survivors are reset, and boot
+    command = sim.recover(asked)
+    sim.run(30)
+    assert "`systemctl poweroff` on n1, and then `hacore recover` on n2" in command.error

@@ -75,7 +75,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
     assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
     assert "this machine is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
-    assert "add --witness" in cluster.run("gamma", JOIN).stderr
+    assert "this machine is a witness" in cluster.run_ok("gamma", f"{JOIN.strip()} --replace --yes")
     assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
     cluster.run_ok("beta", "apt-get purge -y hacore; rm -r /etc/hacore /var/lib/hacore")

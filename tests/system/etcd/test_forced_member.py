@@ -5,10 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.protocol.requests import Committed
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_admin import read_known_members
+from hacore.node.stores.etcd_admin import read_applied_revision, read_known_members
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, wait_for_answer
+from tests.support.waiting import wait_until
 
 pytestmark = needs_etcd
 
@@ -25,23 +27,28 @@ def test_value_that_a_call_has_written_or_shown_is_kept(tmp_path: Path, survivor
     }
     with ExitStack() as stack:
 
-        def connect(name: str, *, needs_barriers: bool) -> EtcdStore:
-            return stack.enter_context(closing(EtcdStore((members[name].url,), 10, needs_barriers=needs_barriers)))
+        def connect(name: str, forbidden_key: str = "") -> EtcdStore:
+            return stack.enter_context(closing(EtcdStore((members[name].url,), 10, forbidden_key=forbidden_key)))
 
         for member in members.values():
             member.start()
             stack.callback(member.kill)
-        writer, reader = connect("a", needs_barriers=barrier_by == "writer"), connect("b", needs_barriers=True)
+        # A client with a forbidden key writes no barriers.
+        writer, reader = connect("a", "" if barrier_by == "writer" else "other"), connect("b")
         wait_for_answer(writer)
         wait_for_answer(reader)
+        reader.transact({}, {PAIR_KEY: True})
         written = writer.transact({}, {"record": "new"})
         assert isinstance(written, Committed)
         if barrier_by == "reader":
             assert wait_for_answer(reader)["record"].value == "new"
         for member in members.values():
             member.kill()
+        members[survivor].start()  # without a quorum
+        wait_until(lambda: read_applied_revision(peers[survivor], None, MAX_WAIT_S) == written.revision)
+        members[survivor].kill()
         members[survivor].command.append("--force-new-cluster")
         members[survivor].start()
-        kept = wait_for_answer(connect(survivor, needs_barriers=True))
+        kept = wait_for_answer(connect(survivor))
         assert (kept["record"].value, kept.revision) == ("new", written.revision)
         assert [member.name for member in read_known_members(peers[survivor], None, MAX_WAIT_S)] == [survivor]

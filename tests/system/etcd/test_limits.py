@@ -141,6 +141,6 @@ def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: ConfiguredE
         with pytest.raises(StoreError, match="max-request-bytes"):
             etcd.store.transact({}, {"a": "x" * size_bytes})
     with pytest.raises(StoreError, match="max-txn-ops"):
-        etcd.store.transact({}, {str(number): 1 for number in range(129)})
+        etcd.store.transact({}, {str(number): 1 for number in range(128)})
     assert read_snapshot(etcd.store) == before
-    assert isinstance(etcd.store.transact({}, {str(number): 1 for number in range(128)}), Committed)
+    assert isinstance(etcd.store.transact({}, {str(number): 1 for number in range(127)}), Committed)

@@ -80,9 +80,9 @@ def test_backup_replaces_no_other_file_and_no_better_backup(old: Path) -> None:
 
 def test_common_settings_replace_no_file_and_stay_in_the_directory(tmp_path: Path) -> None:
     (tmp_path / "own").write_text("kept")
-    CommonSettings(True, 'mail -s "x"', {"own": b"other", "sub/new": b"new"}).install(tmp_path, "a", ["https://a:2379"])
+    CommonSettings('mail -s "x"', {"own": b"other", "sub/new": b"new"}).install(tmp_path, "a", ["https://a:2379"])
     assert [(tmp_path / name).read_text() for name in ("own", "sub/new")] == ["kept", "new"]
-    assert (load_config(tmp_path).is_pair, load_config(tmp_path).notify) == (True, 'mail -s "x"')
+    assert load_config(tmp_path).notify == 'mail -s "x"'
     with pytest.raises(ValueError, match="outside"):
         CommonSettings(secrets={"../other": b""})
 

@@ -72,9 +72,10 @@ def test_guest_cannot_get_the_disk_of_another(cluster: FakeCluster, tmp_path: Pa
     assert "would destroy its data" in cluster.run_refused("document", "set", RESOURCES, "libvirt:b", *words)
 
 
-def test_pair_keeps_its_nodes(cluster: FakeCluster) -> None:
+def test_pair_gets_no_third_node_without_a_vote(cluster: FakeCluster) -> None:
     cluster.write(**{MEMBERS: NODES[:2], PAIR_KEY: True})
-    assert "a pair always has" in cluster.run_refused("document", "set", MEMBERS, json.dumps(NODES))
+    assert "needs a vote" in cluster.run_refused("document", "set", MEMBERS, json.dumps(NODES))
+    assert "cannot be changed" in cluster.run_refused("document", "delete", PAIR_KEY)
 
 
 def test_documents_are_repaired_one_after_the_other(cluster: FakeCluster) -> None:

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from hacore.admin.api import setup
 from hacore.admin.api.setup import has_joined
 from hacore.admin.cli import main
+from hacore.core.errors import OperationFailedError, StoreUnavailableError
 from hacore.linux.clock import time_of_day_s
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME
@@ -69,7 +71,6 @@ def test_unprotected_etcd_is_refused_unless_accepted(tmp_path: Path) -> None:
         ("a=host.example b=192.0.2.2", 2, "not an IP address"),
         ("a=192.0.2.1 a=192.0.2.2", 1, "twice: a"),
         ("a=192.0.2.1 b=192.0.2.1", 1, "the same machine"),
-        ("a=192.0.2.1 b", 1, "only one node has an address"),
         ("a=192.0.2.8 b=192.0.2.9", 1, "no node has an address of this machine; use one of 192.0.2.1"),
         ("a=192.0.2.1 b=192.0.2.2", 1, "-C /etc/hacore|needs root"),
     ],
@@ -108,3 +109,19 @@ def test_set_up_waits_for_the_addresses_of_the_node(cluster: FakeCluster) -> Non
     assert not has_joined(cluster.directory, "node1")
     cluster.put("peers/node/node1", {"addresses": ["127.0.0.1"], "port": 9651})
     assert has_joined(cluster.directory, "node1")
+
+
+def test_last_steps_wait_for_a_slow_store_and_do_not_deny_the_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    result, failures = setup.Setup("a", [], []), [StoreUnavailableError("no login yet; nothing was changed")] * 3
+
+    def finish() -> setup.Setup:
+        if failures:
+            raise failures.pop()
+        return result
+
+    monkeypatch.setattr(setup, "RETRY_INTERVAL_S", 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(setup, "START_TIMEOUT_S", 0)
+        with pytest.raises(OperationFailedError, match=r"not complete: no login yet; repeat this command$"):
+            setup.finish_patiently(finish)
+    assert setup.finish_patiently(finish) == result

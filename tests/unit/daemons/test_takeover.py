@@ -131,6 +131,8 @@ def test_peer_is_asked_again_before_its_power_off(first: int | None, second: int
         ({"noted": None, "member_confirms": True}, [table.NOTE_CURRENT]),
         ({"noted": None, "is_held": True, "has_decision": True}, [table.FORCE_MEMBER]),
         ({"is_held": True}, [table.RELEASE_MEMBER]),
+        ({"member_confirms": True, "pair_ends": True}, [table.WITHDRAW]),
+        ({"noted": None, "member_confirms": True, "pair_ends": True, "is_alone": True}, [table.WITHDRAW]),
     ],
 )
 def test_observation_comes_before_the_silence(seen: dict[str, Any], actions: list[Action]) -> None:

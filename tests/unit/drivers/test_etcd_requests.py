@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from hacore.admin.machine.etcd_health import find_version_risk
+from hacore.core.documents.schema import PAIR_KEY
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError, etcd, etcd_gateway, etcd_ranking
@@ -297,6 +299,9 @@ def test_each_member_but_the_last_gets_half_of_the_time_left(server: FakeEtcd) -
 def test_write_in_a_pair_counts_only_after_a_barrier_of_the_same_leader(
     server: FakeEtcd, monkeypatch: pytest.MonkeyPatch, faults: list[Fault], term: int, result: type
 ) -> None:
+    store = EtcdStore(MEMBERS, 4)
+    store.transact({}, {PAIR_KEY: True})
+    assert len(server.sent) == 1, "no barrier follows the calls of another cluster"
     answer = server._answer
 
     def answer_write(message: Any) -> tuple[int, str]:
@@ -306,5 +311,15 @@ def test_write_in_a_pair_counts_only_after_a_barrier_of_the_same_leader(
         return written
 
     monkeypatch.setattr(server, "_answer", answer_write)
-    assert isinstance(EtcdStore(MEMBERS, 4, needs_barriers=True).transact({}, {"a": 1}), result)
-    assert [*server.keys] == [b"/hacore/a"]
+    assert isinstance(store.transact({}, {"a": 1}), result)
+    assert [*server.keys] == [b"/hacore/peers/pair", b"/hacore/a"]
+
+
+@pytest.mark.parametrize("follows_members", [False, True])
+def test_only_a_daemon_follows_a_change_of_the_members(server: FakeEtcd, follows_members: bool) -> None:
+    store, new = EtcdStore(MEMBERS, 4, follows_members=follows_members), "http://192.0.2.3"
+    for urls in ({"c": new, "witness": ""}, {"c": "no URL"}, {}, ["damaged"]):
+        store.transact({}, {ETCD_KEY: urls})
+        store.read(("",))
+    server.unreachable = {*MEMBERS}
+    assert isinstance(store.read(("",)), Snapshot) == follows_members

@@ -6,6 +6,7 @@ This module has the steps that ``hacore create`` and ``hacore join`` share, besi
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
@@ -28,7 +29,7 @@ from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.requests import JSON, Snapshot
-from hacore.linux.clock import time_of_day_s
+from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
@@ -81,7 +82,7 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
 
 Report: TypeAlias = Callable[[str], object]
 
-START_TIMEOUT_S = 120.0
+START_TIMEOUT_S, RETRY_INTERVAL_S = 120.0, 2.0
 ABOUT_OTHER_MACHINES = {
     WarningCode.ETCD_MEMBER_DOWN,
     WarningCode.ETCD_TOO_FEW_MEMBERS,
@@ -109,7 +110,6 @@ class Setup(NamedTuple):
 class CommonSettings(msgspec.Struct, frozen=True):
     """What all machines need besides the store and the certificates. Invitations and backups have it."""
 
-    is_pair: bool = False
     notify: str = ""
     secrets: dict[str, bytes] = {}
     """The content of files, by their paths in the cluster's directory."""
@@ -124,7 +124,7 @@ class CommonSettings(msgspec.Struct, frozen=True):
         config, home = load_config(directory), directory.absolute()
         used = (home / URLS_FILE, *list_secret_files(snapshot))
         own = (path for path in used if path.is_relative_to(home) and path.is_file())
-        return cls(config.is_pair, config.notify, {str(path.relative_to(home)): path.read_bytes() for path in own})
+        return cls(config.notify, {str(path.relative_to(home)): path.read_bytes() for path in own})
 
     def install(self, directory: Path, node: str, endpoints: Sequence[str]) -> None:
         """Write the secrets and a node's hacore.toml, as far as they do not exist."""
@@ -133,8 +133,7 @@ class CommonSettings(msgspec.Struct, frozen=True):
                 make_private_directory(path.parent)
                 replace_private(path, content)
         if not (directory / CONFIG_NAME).exists():
-            text = format_config(directory, node=node, endpoints=endpoints, notify=self.notify, is_pair=self.is_pair)
-            write_config(directory, text)
+            write_config(directory, format_config(directory, node=node, endpoints=endpoints, notify=self.notify))
 
 
 def list_secret_files(snapshot: Snapshot) -> list[Path]:
@@ -160,6 +159,22 @@ def read_origin(directory: Path) -> str:
 
 def write_origin(directory: Path, origin: str) -> None:
     replace_private(directory / "origin", origin.encode())
+
+
+def finish_patiently(finish: Callable[[], Setup]) -> Setup:
+    """Repeat a command's last steps while the store is slow, as it is on a busy machine whose member has just started.
+
+    Raises OperationFailedError instead of the store's error, which may claim that nothing was changed.
+    """
+    give_up_s = now_s() + START_TIMEOUT_S
+    while True:
+        try:
+            return finish()
+        except StoreError as problem:
+            if now_s() >= give_up_s:
+                reason = str(problem).partition("; ")[0]
+                raise OperationFailedError(f"the set-up is not complete: {reason}; repeat this command") from None
+        time.sleep(RETRY_INTERVAL_S)
 
 
 def start_node(directory: Path, etcd_members: list[str], report: Report) -> Setup:

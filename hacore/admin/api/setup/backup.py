@@ -16,7 +16,15 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.admin.api.setup import CommonSettings, Report, Setup, list_secret_files, read_origin, start_node
+from hacore.admin.api.setup import (
+    CommonSettings,
+    Report,
+    Setup,
+    finish_patiently,
+    list_secret_files,
+    read_origin,
+    start_node,
+)
 from hacore.admin.api.setup.create import start_first_member
 from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import connect_store, read_unchecked
@@ -27,6 +35,7 @@ from hacore.core.documents.schema import (
     members_of,
     resources_of,
 )
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import find_host
@@ -36,10 +45,10 @@ from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_settings
-from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
-from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.config.machine import CONFIG_NAME, has_authority
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import find_answering, run_steps
+from hacore.node.runtime.shape_keeper import settle_shape
 
 MAGIC, FORMAT = b"hacore-backup", b"1"
 
@@ -77,7 +86,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
         snapshot, health = read_unchecked(store), read_health(store)
     valid = _require_valid(snapshot)
     peers, common = PeerDirectory.of(snapshot), CommonSettings.read(directory, valid)
-    addresses = _find_planned_addresses(directory, peers)
+    addresses = {name: find_host(url) for name, url in etcd_urls_of(snapshot).items()}
     if health:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
     documents = select_documents(snapshot)
@@ -103,13 +112,6 @@ def _require_valid(snapshot: Snapshot) -> Snapshot:
     if not members_of(valid):
         raise RefusedError("no backup was written, because the store has no cluster; see `hacore doctor`")
     return valid
-
-
-def _find_planned_addresses(directory: Path, peers: PeerDirectory) -> dict[str, str]:
-    """Return the endpoints of hacore.toml by node. etcd does not list those that a recovery has removed."""
-    backend = load_config(directory).store
-    hosts = {*map(find_host, backend.endpoints)} if isinstance(backend, EtcdBackend) else set()
-    return {node: host for node, listener in peers.listeners.items() for host in listener.addresses if host in hosts}
 
 
 def _format_heading(content: bytes) -> bytes:
@@ -152,7 +154,8 @@ def restore_backup(
     is_repeated = read_origin(directory) == origin
     if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
         raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
-    planned = {name: address for name, address in {**backup.addresses, **addresses}.items() if name in backup.nodes}
+    witnesses = dict.fromkeys(backup.addresses.keys() - {*backup.nodes}, "")
+    planned = {**backup.addresses, **addresses, **witnesses}
     handlers: Handlers = {
         PingNodes: lambda _: find_answering(backup.peers),
         CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
@@ -160,8 +163,10 @@ def restore_backup(
     generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_cluster=dump(backup.peers))
     documents = {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
     command = f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
-    steps = restore_store(backup.addresses.values(), documents, command, is_repeated=is_repeated)
+    steps = restore_store({*backup.addresses.values()} - {""}, documents, command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)
+    settle_shape(directory, report)
+    report("if a node will not return, run `hacore fencing confirm NODE --wait 60` and `hacore member remove NODE`")
     if read_settings(directory).fencing:
         report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
-    return start_node(directory, voters, report)
+    return finish_patiently(lambda: start_node(directory, voters, report))

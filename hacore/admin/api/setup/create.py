@@ -18,11 +18,12 @@ from hacore.admin.api.setup import (
     Report,
     Setup,
     check_system,
+    finish_patiently,
     read_origin,
     start_node,
     write_origin,
 )
-from hacore.admin.api.store_access import update
+from hacore.admin.api.store_access import connect_store, update
 from hacore.admin.machine.credentials import (
     create_credentials,
     install_archive,
@@ -35,7 +36,8 @@ from hacore.admin.machine.etcd_setup import (
     set_up_users,
 )
 from hacore.admin.machine.first_documents import check_timing_names
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, Settings, dump
+from hacore.core.documents.schema import PAIR_SIZE, Settings, dump
+from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.membership.etcd_member import (
     format_url,
@@ -52,8 +54,11 @@ from hacore.node.config.machine import CONFIG_NAME, has_authority, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.fence_agents import PowerError, query_status
 from hacore.node.runtime.member_host import is_listening, load_backend, open_admin, run_steps
+from hacore.node.runtime.shape_keeper import settle_shape
 
 DEVICE_TIMEOUT_S = 20.0
+FUTURE_WITNESS = "witness"
+"""The name under which a vote is reserved. Without it, two nodes would be a pair until the witness joins."""
 WITNESS_ADVICE = "or use --witness, and join a third machine as a witness"
 
 
@@ -80,7 +85,8 @@ def create_first_node(
     timing_of(Settings(timing={**EtcdBackend.timing, **timing}))
     if pair_file:
         _check_pair(names, pair_file)
-    voters = start_first_member(directory, etcd_addresses, CommonSettings(is_pair=bool(pair_file)), "", report)
+    witnesses = [FUTURE_WITNESS] if len(names) == PAIR_SIZE and not pair_file else []
+    voters = start_first_member(directory, dict.fromkeys(witnesses, "") | etcd_addresses, CommonSettings(), "", report)
     if read_members(directory):
         report("the cluster exists; its nodes and its timing were not changed")
     else:
@@ -88,8 +94,8 @@ def create_first_node(
     if pair_file:
         with Cluster.open(directory) as cluster:
             cluster.apply(pair_file)
-            update(cluster.store, PAIR_KEY, lambda _: True)
-    return start_node(directory, voters, report)
+    settle_shape(directory, report)
+    return finish_patiently(lambda: start_node(directory, voters, report))
 
 
 def _check_pair(names: list[str], path: Path) -> None:
@@ -109,12 +115,16 @@ def _check_pair(names: list[str], path: Path) -> None:
 
 
 def start_first_member(
-    directory: Path, addresses: Mapping[str, str], common: CommonSettings, origin: str, report: Report
+    directory: Path, machines: Mapping[str, str], common: CommonSettings, origin: str, report: Report
 ) -> list[str]:
-    """Set up an empty store for etcd members with these addresses, by node. Returns the members that vote so far."""
+    """Set up an empty store for etcd members with these addresses, by name. Returns the members that vote so far.
+
+    The address of a witness is "", because it is chosen when the witness joins.
+    """
+    addresses = {name: address for name, address in machines.items() if address}
     node, endpoints = _find_own_node(addresses), [format_url(address, CLIENT_PORT) for address in addresses.values()]
     check_system(directory)
-    _check_config(directory, node, endpoints, common, origin)
+    _check_config(directory, node, endpoints, origin)
     _check_etcd(directory, addresses)
 
     report("making certificates and passwords")
@@ -130,6 +140,9 @@ def start_first_member(
     run_steps(directory, start_etcd_member(node, addresses[node], {node: format_url(addresses[node], PEER_PORT)}))
     admin = open_admin(directory, [format_url(addresses[node], CLIENT_PORT)])
     set_up_users(admin, list_users(load_backend(directory), directory))
+    urls = {name: address and format_url(address, CLIENT_PORT) for name, address in machines.items()}
+    with connect_store(directory) as store:
+        update(store, ETCD_KEY, lambda seen: etcd_urls_of(seen) or urls)
     return [member.name for member in admin.list_members() if not member.is_learner]
 
 
@@ -138,19 +151,17 @@ def _find_own_node(etcd_addresses: Mapping[str, str]) -> str:
     own = [node for node, address in etcd_addresses.items() if address in addresses]
     if len(set(etcd_addresses.values())) < len(etcd_addresses) or len(own) > 1:
         raise InvalidInputError("two nodes have an address of the same machine; correct the addresses")
-    if len(etcd_addresses) == 1:  # then hacore.toml would never list a majority of etcd's members
-        raise InvalidInputError("only one node has an address; add another one, such as --node beta=10.0.0.2")
     if not own:
         raise InvalidInputError(f"no node has an address of this machine; use one of {', '.join(addresses)}")
     return own[0]
 
 
-def _check_config(directory: Path, node: str, endpoints: list[str], common: CommonSettings, origin: str) -> None:
+def _check_config(directory: Path, node: str, endpoints: list[str], origin: str) -> None:
     """Raise RefusedError if there is a hacore.toml that no earlier run of this command has left."""
     path, config = directory / CONFIG_NAME, load_config(directory)
     if not path.exists():
         return
-    is_same = (config.node, config.is_pair, read_origin(directory)) == (node, common.is_pair, origin)
+    is_same = (config.node, read_origin(directory)) == (node, origin)
     if not (is_same and has_authority(directory)):
         raise RefusedError(
             f"{path} belongs to another cluster, or to a machine that has joined one; {USE_EXISTING_ADVICE}"

@@ -19,7 +19,7 @@ from hacore.admin.machine.credentials import (
 from hacore.core.documents.schema import check_node, members_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError
-from hacore.core.membership.etcd_member import find_host, read_setting
+from hacore.core.membership.etcd_member import find_host, read_own_address, read_setting
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import has_authority, load_config
@@ -53,12 +53,14 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
         )
     snapshot = DocumentFilter().apply(read_documents(directory, ""))
     nodes = members_of(snapshot)
-    if store.pair and name not in nodes:
-        raise RefusedError(f"a pair has only its two machines; to replace one, add --name {' or '.join(nodes)}")
     etcd_addresses = {find_host(url) for url in store.endpoints} & set(addresses)
     for other in nodes:
-        if other != name and (shared := etcd_addresses & set(read_addresses(directory, other))):
-            raise RefusedError(f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}")
+        # A node of the cluster may have got the old address of another one.
+        if name not in nodes and (shared := etcd_addresses & set(read_addresses(directory, other))):
+            raise RefusedError(
+                f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}, "
+                f"or first run `hacore member remove {other}`"
+            )
     # Renewals copy the addresses from here, so a machine with a wrong name must not displace those of the right one.
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
     archive = create_credentials(directory, {name: known}, with_authority=True).read_archive(name)
@@ -71,8 +73,11 @@ def invite_itself(directory: Path) -> Invitation | None:
     name = run_steps(directory, read_setting("ETCD_NAME"))
     if not (name and has_authority(directory)):
         return None
+    invitation = invite(directory, name, find_addresses())
+    if run_steps(directory, read_own_address()) not in find_addresses():  # its certificate is for an old address
+        return invitation
     # After an interruption between a new certificate and its key, the machine could not invite itself again.
-    return msgspec.structs.replace(invite(directory, name, find_addresses()), archive=pack_installed(directory))
+    return msgspec.structs.replace(invitation, archive=pack_installed(directory))
 
 
 def list_machines(directory: Path) -> dict[str, list[str]]:

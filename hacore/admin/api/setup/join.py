@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 from hacore.admin.api.cluster import Cluster
@@ -12,12 +12,14 @@ from hacore.admin.api.setup import (
     Report,
     Setup,
     check_system,
+    finish_patiently,
     start_node,
     summarise,
     write_origin,
 )
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import refuse_failures
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import (
@@ -30,21 +32,26 @@ from hacore.admin.machine.etcd_setup import check_etcd_unused, has_etcd_authorit
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_witness_config, write_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
+from hacore.core.documents.schema import members_of
+from hacore.core.documents.shape import endpoints_of, etcd_urls_of
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     find_host,
     find_member,
-    format_url,
     has_etcd_data,
     is_etcd_configured,
-    join_member,
 )
-from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from hacore.core.membership.machine_requests import PEER_PORT
+from hacore.core.membership.shape_changes import join_member, remove_voter
+from hacore.core.membership.unit_control import control_unit
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
-from hacore.node.config.machine import CONFIG_NAME, load_config
-from hacore.node.runtime.member_host import lock_member, open_admin, run_steps
+from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
+from hacore.node.runtime.member_host import is_listening, load_backend, lock_member, open_admin, run_steps
+from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 from hacore.services.execution import wait_until
 
 REPORT_TIMEOUT_S = 25.0
@@ -61,10 +68,12 @@ def join_cluster(
 ) -> Setup:
     """Set this machine up as a node, or as a witness, which runs only a member of etcd. Needs root and systemd.
 
-    A node also runs an etcd member if `hacore create` was given its address, or if etcd has fewer than three. Without
-    an invitation, hacore.toml must name the store, and etcd is left alone. ``replaces`` confirms that an earlier
-    machine with this name is off; otherwise its services run twice. It also replaces this machine's etcd member if
-    that does not work. ``report`` is called at each step.
+    A node also runs an etcd member if `hacore create` was given its address, if etcd has fewer than three, or in place
+    of a member that is down. A third machine ends a pair. A witness can join as a node, and a removed node as a
+    witness. Without an invitation, hacore.toml must name the store, and etcd is left alone.
+
+    ``replaces`` confirms that an earlier machine with this name is off; otherwise its services run twice. It also
+    replaces this machine's etcd member if that does not work, or has an old address. ``report`` is called at each step.
 
     Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
     """
@@ -73,43 +82,62 @@ def join_cluster(
         if is_witness or not load_config(directory).node:
             raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@NODE`")
         _add_node(directory, replaces, report)
-        return start_node(directory, [], report)
+        return finish_patiently(lambda: start_node(directory, [], report))
 
+    if replaces and (directory / CONFIG_NAME).exists() and not load_config(directory).node:
+        is_witness = True  # a repair must not make a node of a witness
     _check_invitation(directory, invitation, is_witness)
     report("installing certificates and passwords")
     install_archive(directory, invitation.archive, with_etcd=False)
-    admin = open_admin(directory, invitation.endpoints, extract_root_password(invitation.archive))
-    etcd_members = admin.list_members()
-    address = _choose_address(invitation, etcd_members, is_witness)
+    members = open_admin(directory, invitation.endpoints, extract_root_password(invitation.archive)).list_members()
+    # Only etcd's own list is up to date: the invitation and an old hacore.toml may name machines that are long gone.
+    endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
+    endpoints.sort(key=lambda url: url not in invitation.endpoints[:1])
+    snapshot = _read_before_joining(directory, endpoints)
+    address, predecessor = _choose_vote(invitation, snapshot, members, is_witness)
     if address:
-        _check_etcd_member(directory, address, etcd_members, replaces)
-    if is_new := not (directory / CONFIG_NAME).exists():
-        write_origin(directory, "join")
-        _write_config(directory, invitation, etcd_members, address, is_witness)
+        _check_etcd_member(directory, invitation.name, address, members, replaces)
+    is_new = not (directory / CONFIG_NAME).exists()
+    _write_config(directory, invitation, endpoints, is_witness)
     try:
-        if not is_witness:
+        if not is_witness and invitation.name in members_of(snapshot):
             _add_node(directory, replaces, report)
     except RefusedError:
         if is_new:  # the name is taken, so this machine may join with another one
             (directory / CONFIG_NAME).unlink()
         raise
     install_authority(directory, invitation.name, invitation.archive)
+    if predecessor:
+        report(f"taking the vote of the etcd member {predecessor}, which does not answer")
+        run_steps(directory, remove_voter(endpoints, predecessor))
     if address:
         report(f"starting a member of etcd on {address}")
         install_archive(directory, invitation.archive, with_etcd=True)
         with lock_member():
-            run_steps(directory, join_member(invitation.endpoints, invitation.name, address, replaces=replaces), report)
-    names = [
-        etcd_member.name
-        for etcd_member in admin.list_members()
-        if not etcd_member.is_learner or etcd_member.name == invitation.name
-    ]
+            run_steps(directory, join_member(endpoints, invitation.name, address, replaces=replaces), report)
+    return finish_patiently(lambda: _finish(directory, invitation.name, is_witness, report))
+
+
+def _finish(directory: Path, name: str, is_witness: bool, report: Report) -> Setup:
+    """Take the steps after etcd's member has joined. A new node comes after its vote, because that has ended a pair."""
+    if not is_witness:
+        _add_node(directory, False, report)
+    settle_shape(directory, report)
+    members = open_admin(directory, load_backend(directory).endpoints).list_members()
+    voters = [member.name for member in members if not member.is_learner or member.name == name]
     if is_witness:
-        return summarise(directory, names)
-    setup = start_node(directory, names, report)
+        return summarise(directory, voters)
+    setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
-    wait_until(lambda: _has_reported_authority(directory, invitation.name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
+    wait_until(lambda: _has_reported_authority(directory, name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
     return setup
+
+
+def _read_before_joining(directory: Path, endpoints: list[str]) -> Snapshot:
+    """Read the documents without hacore.toml, which must not be written before all checks have passed."""
+    backend = parse_config(format_witness_config(endpoints), directory / CONFIG_NAME).store
+    with closing(backend.open(directory, REPORT_TIMEOUT_S)) as store:
+        return read(store)
 
 
 def _has_reported_authority(directory: Path, node: str) -> bool:
@@ -122,57 +150,69 @@ def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool)
     if not set(invitation.addresses) & set(find_addresses()):
         addresses = ", ".join(invitation.addresses)
         raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore member invite -h`")
-    if invitation.common.is_pair and not {*map(find_host, invitation.endpoints)} & {*find_addresses()}:
-        raise RefusedError(f"a machine of a pair keeps its address; give this one that of the old {invitation.name}")
     if is_witness and (name := invitation.name) in invitation.nodes:
         raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore member remove {name}`")
     if not (path := directory / CONFIG_NAME).exists():
         return
     if not has_same_passwords(directory, invitation.archive):
         raise RefusedError(f"{path} belongs to another cluster; see Removal in docs/deploy.md")
-    invited_node = "" if is_witness else invitation.name
-    if (node := load_config(directory).node) != invited_node:
-        role = node or "a witness"
-        fix = f"use --name {node}, without --witness" if node else "add --witness"
-        raise RefusedError(f"this machine has joined as {role}; {fix}, or stop hacore and delete {path}")
+    node = load_config(directory).node
+    if node not in {"", invitation.name}:
+        raise RefusedError(f"this machine has joined as {node}; use --name {node}, or stop hacore and delete {path}")
 
 
-def _choose_address(invitation: Invitation, etcd_members: list[EtcdMember], is_witness: bool) -> str:
-    """Return the address of this machine's etcd member; "" if it has none."""
-    hosts = [find_host(url) for url in (*(etcd_member.peer_url for etcd_member in etcd_members), *invitation.endpoints)]
+def _choose_vote(
+    invitation: Invitation, snapshot: Snapshot, members: list[EtcdMember], is_witness: bool
+) -> tuple[str, str]:
+    """Return the address of this machine's etcd member, and the name of a member that it replaces; each may be ""."""
+    planned = etcd_urls_of(snapshot)
+    hosts = [find_host(url) for url in (*(member.peer_url for member in members), *endpoints_of(snapshot))]
     address = next((host for host in hosts if host in find_addresses()), "")
-    if not address and (is_witness or len(etcd_members) < FAULT_TOLERANT_ETCD_MEMBERS):
+    voters = [member for member in members if not member.is_learner]
+    has_place = address or invitation.name in planned or len(voters) < FAULT_TOLERANT_ETCD_MEMBERS
+    # etcd adds no member while another one is down, so a dead member must go first.
+    view = ClusterView(snapshot, time_of_day_s())
+    offline = [] if has_place else [voter for voter in voters if not view.is_online(voter.name)]
+    predecessor = next((voter.name for voter in offline if not is_listening(find_host(voter.peer_url))), "")
+    if not address and (has_place or predecessor or is_witness):
         with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.connect((hosts[0], PEER_PORT))  # sends nothing, but selects the route
+            probe.connect((find_host(invitation.endpoints[0]), PEER_PORT))  # sends nothing, but selects the route
             address = probe.getsockname()[0]
     if address and address not in invitation.addresses:
         raise InvalidInputError(f"the invitation lacks this machine's address {address}; make another one with it")
-    return address
+    return address, predecessor
 
 
-def _check_etcd_member(directory: Path, address: str, etcd_members: list[EtcdMember], replaces: bool) -> None:
+def _check_etcd_member(directory: Path, name: str, address: str, members: list[EtcdMember], replaces: bool) -> None:
     """Raise RefusedError if the etcd member would take the place of another etcd, or of other data."""
     is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
     if not (is_same_cluster and run_steps(directory, is_etcd_configured())):
         check_etcd_unused(directory)
-    listed, has_data = find_member(etcd_members, address), run_steps(directory, has_etcd_data())
+    for other in {find_host(member.peer_url) for member in members if member.name == name} - {address}:
+        if is_listening(other):
+            raise RefusedError(f"another machine is running as {name}, at {other}; switch it off, or use --name")
+        if not replaces:
+            raise RefusedError(f"etcd has the member {name} at {other}; {REPLACE_ADVICE}")
+    listed, has_data = find_member(members, address), run_steps(directory, has_etcd_data())
     if has_data and not listed and not replaces:
         raise RefusedError(f"{DATA_DIRECTORY} has the data of a removed member; to put that aside, add --replace")
     if not has_data and listed and listed.name and not replaces:
         raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
 
 
-def _write_config(
-    directory: Path, invitation: Invitation, etcd_members: list[EtcdMember], address: str, is_witness: bool
-) -> None:
-    own = [format_url(address, CLIENT_PORT)] if address else []
-    endpoints = sorted(
-        {
-            *invitation.endpoints,
-            *own,
-            *(etcd_member.client_url for etcd_member in etcd_members if etcd_member.client_url),
-        }
-    )
+def _write_config(directory: Path, invitation: Invitation, endpoints: list[str], is_witness: bool) -> None:
+    """Write hacore.toml. An existing one only gets the endpoints, unless a node becomes a witness, or the reverse."""
+    path = directory / CONFIG_NAME
+    if not path.exists():
+        write_origin(directory, "join")
+    else:
+        was_pair, was_witness = load_config(directory).is_pair, not load_config(directory).node
+        follow_shape(directory, endpoints, is_pair=was_pair and not is_witness)
+        if was_witness == is_witness:
+            return
+        if is_witness:
+            run_steps(directory, control_unit("disable", "hacore", "--now"))
+        path.rename(path.with_suffix(".toml.old"))
     if is_witness:
         write_config(directory, format_witness_config(endpoints))
     else:

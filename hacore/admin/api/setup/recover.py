@@ -5,39 +5,82 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.admin.api.setup import START_TIMEOUT_S, Report, Setup, check_system, start_daemons, summarise
+from hacore.admin.api.setup import (
+    START_TIMEOUT_S,
+    Report,
+    Setup,
+    check_system,
+    finish_patiently,
+    start_daemons,
+    summarise,
+)
 from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.schema import commands_of, status_of
-from hacore.core.errors import OperationFailedError, StoreError
-from hacore.core.membership.etcd_member import read_setting
-from hacore.core.membership.recovery import recover_member
+from hacore.core.errors import OperationFailedError, RefusedError, StoreError
+from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from hacore.core.membership.recovery import change_address, recover_member
+from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
+from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config
-from hacore.node.runtime.member_host import lock_member, run_steps
+from hacore.node.runtime.member_host import load_backend, lock_member, open_admin, run_steps
+from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 from hacore.node.runtime.takeover_host import PeerDevices
 from hacore.services.execution import wait_until
 
 
-def recover_store(directory: Path, report: Report = lambda _: None) -> Setup:
+def recover_store(directory: Path, report: Report = lambda _: None, *, address: str = "") -> Setup:
     """Make this machine's etcd member the only one, and have the services of all other nodes recovered. Needs root.
 
     The call confirms that all other machines are off; otherwise services run twice. Raises RefusedError before anything
     is changed, if one of them answers. After an OperationFailedError or an interruption, it can be called again.
+    ``address`` is the one that this machine's member has from now on.
     """
     check_system(directory)
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
         run_steps(directory, control_unit("start", "hacore-takeover"))
+    name, old = run_steps(directory, read_setting("ETCD_NAME")), run_steps(directory, read_own_address())
+    if old:
+        address = _check_address(address, old)
     with lock_member():
+        if old and address != old:
+            report(f"moving this machine's etcd member from {old} to {address}")
+            addresses = {name: [*dict.fromkeys([address, old, *read_addresses(directory, name)])]}
+            archive = create_credentials(directory, addresses, with_authority=True).read_archive(name)
+            install_archive(directory, archive, with_etcd=True)
+            run_steps(directory, change_address(address))
         run_steps(directory, recover_member(Takeover()), report, PeerDevices().handlers)
-    voters = [run_steps(directory, read_setting("ETCD_NAME"))]
+    _announce_address(directory, name, address)
+    settle_shape(directory, report)
     if load_config(directory).node:
         start_daemons(directory, report)
         report("waiting for the master")
         if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
             raise OperationFailedError("the store works, but no master has fenced the other nodes; see `hacore status`")
-    return summarise(directory, voters)
+    return finish_patiently(lambda: summarise(directory, [name]))
+
+
+def _check_address(new: str, old: str) -> str:
+    """Return the address of the member. Raises RefusedError unless this machine has it."""
+    address = new or old
+    if address not in (own := find_addresses()):
+        raise RefusedError(
+            f"this machine lacks the address {address} for its etcd member, and has {', '.join(own)}; "
+            "to continue with one of these, run `hacore recover --address ADDRESS`"
+        )
+    return address
+
+
+def _announce_address(directory: Path, name: str, address: str) -> None:
+    """Enter the member's address in hacore.toml, in etcd's list and in the documents, if it is new."""
+    url, config = format_url(address, CLIENT_PORT), load_config(directory)
+    follow_shape(directory, {url, *load_backend(directory).endpoints}, is_pair=config.is_pair)
+    open_admin(directory, [url]).update_peer_url(name, format_url(address, PEER_PORT))
+    run_steps(directory, enter_voter(name, address))
 
 
 def _has_master_followed(directory: Path) -> bool:

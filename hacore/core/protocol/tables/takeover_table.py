@@ -103,9 +103,13 @@ VOTE_SPARE = Fact(
     "Both members vote. According to the documents, this node has departed, has released its lock, and has stopped its "
     "frozen services. It has just claimed the departure there, which excludes that of the peer.",
 )
+PAIR_ENDS = Fact(
+    "PAIR_ENDS", FactSource.DEVICE, "In the documents that the member has just confirmed, the pair ends or has ended."
+)
 STEP_DONE = Fact("STEP_DONE", FactSource.LOCAL, "The last action has succeeded. After a failure, it may be half done.")
 
 NOTE_CURRENT = Action("NOTE_CURRENT", Scope.DEVICE, "Note until the next boot that the member is current.")
+WITHDRAW = Action("WITHDRAW", Scope.DEVICE, "Remove that note. Then record in the store that this machine has none.")
 HOLD_MEMBER = Action("HOLD_MEMBER", Scope.DEVICE, "Stop the member, and prevent its start.")
 RELEASE_MEMBER = Action("RELEASE_MEMBER", Scope.DEVICE, "Start the member that was held down.")
 SWITCH_PEER_OFF = Action("SWITCH_PEER_OFF", Scope.DEVICE, "Switch the peer off, and verify that it is off.")
@@ -209,6 +213,15 @@ TAKEOVER = Table(
             ends_round=True,
         ),
         Row("takeover.watching.outdated", "watching", MEMBER_OUTDATED, "watching", ends_round=True),
+        Row(
+            "takeover.watching.withdraw",
+            "watching",
+            MEMBER_CONFIRMS & PAIR_ENDS,
+            "watching",
+            do=(WITHDRAW,),
+            ends_round=True,
+            why="a third machine gets a vote only after both have done this",
+        ),
         Row(
             "takeover.watching.alone",
             "watching",

@@ -1,0 +1,141 @@
+"""The steps by which commands change the shape of a cluster. :mod:`hacore.core.documents.shape` explains their order.
+
+Each step can be repeated after an interruption, and raises StoreError. Without the document ETCD_KEY, hacore has not
+set etcd up, and the steps leave the documents alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
+from hacore.core.documents.shape import (
+    ETCD_KEY,
+    WITHDRAWN,
+    endpoints_of,
+    etcd_urls_of,
+    has_shape_of_pair,
+    permits_takeover,
+    withdrawn_of,
+)
+from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.errors import OperationFailedError, StoreUnavailableError
+from hacore.core.membership import etcd_member
+from hacore.core.membership.etcd_member import find_host, format_url
+from hacore.core.membership.machine_requests import (
+    CLIENT_PORT,
+    PEER_PORT,
+    CallStore,
+    ListMembers,
+    PromoteLearner,
+    RemoveMember,
+    ReportStep,
+    poll,
+)
+from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact
+
+SHAPE_KEYS = (MEMBERS, ETCD_KEY, PAIR_KEY)
+CHANGE_TIMEOUT_S = 60.0
+
+
+def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
+    """Give this machine a voting member, as `hacore join` does.
+
+    ``replaces``: discard a member of this name that does not work, or has another address. A pair ends only when the
+    learner runs, so a machine that cannot reach the others leaves the pair as it is.
+    """
+    if replaces:
+        for member in (yield from ListMembers(endpoints)):
+            if member.name == name and find_host(member.peer_url) != address:
+                yield from RemoveMember(endpoints, member.id)
+        yield from etcd_member.discard_failing_member(endpoints, address)
+    yield from etcd_member.add_learner(endpoints, name, address)
+    yield from enter_voter(name, address)
+    yield from settle_pair(endpoints)
+    yield from PromoteLearner(endpoints, format_url(address, PEER_PORT))
+
+
+def enter_voter(name: str, address: str) -> RequestGenerator[None]:
+    """Record that the machine has or should have a vote, at this address."""
+    url = format_url(address, CLIENT_PORT)
+
+    def enter(snapshot: Snapshot) -> dict[str, str]:
+        urls, nodes = etcd_urls_of(snapshot), members_of(snapshot)
+        if name not in {*urls, *nodes}:  # a new machine takes the place that is reserved for a witness
+            urls = {other: it for other, it in urls.items() if it or other in nodes}
+        # Another machine that has had this address keeps its place, until it has joined again or is removed.
+        return {other: "" if it == url else it for other, it in urls.items()} | {name: url}
+
+    yield from _change_voters(enter)
+
+
+def remove_voter(endpoints: Sequence[str], name: str) -> RequestGenerator[None]:
+    """Remove the etcd member with this name, if there is one, and record that the machine needs no vote."""
+    for member in (yield from ListMembers(endpoints)):
+        if member.name == name:
+            yield from RemoveMember(endpoints, member.id)
+    yield from _change_voters(lambda seen: {other: url for other, url in etcd_urls_of(seen).items() if other != name})
+
+
+def settle_pair(endpoints: Sequence[str]) -> RequestGenerator[None]:
+    """Begin or end the pair, as the shape demands. Raises OperationFailedError if a machine does not withdraw."""
+    awaited: list[str] = []
+
+    def advance() -> RequestGenerator[bool]:
+        if not (snapshot := (yield from _read_shape())):
+            return False
+        if not etcd_urls_of(snapshot):
+            return True
+        if has_shape_of_pair(snapshot):
+            return permits_takeover(snapshot) or (yield from _begin_pair(endpoints, snapshot))
+        if not snapshot[PAIR_KEY].value:
+            return True
+        if permits_takeover(snapshot):
+            yield from ReportStep("ending the pair: from now on, no machine takes the store over")
+            yield from _write(snapshot, PAIR_KEY, {WITHDRAWN: []})
+            return False
+        # The voters are listed after the announcement: a machine that gets its vote later has to read that first.
+        voters = {member.name for member in (yield from ListMembers(endpoints)) if not member.is_learner}
+        awaited[:] = sorted(voters.difference(withdrawn_of(snapshot) or ()))
+        return not awaited and (yield from _write(snapshot, PAIR_KEY, None))
+
+    if (yield from poll(advance, CHANGE_TIMEOUT_S)):
+        return
+    if not awaited:
+        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+    raise OperationFailedError(
+        f"{', '.join(awaited)} may still take the store over, and the pair does not fail over until it has ended; "
+        "run `systemctl start hacore hacore-takeover` there, then repeat this command"
+    )
+
+
+def _begin_pair(endpoints: Sequence[str], snapshot: Snapshot) -> RequestGenerator[bool]:
+    """Write the document of a pair, unless etcd has a third member. Returns False if that must be tried again."""
+    hosts = {find_host(member.peer_url) for member in (yield from ListMembers(endpoints))}
+    if third := hosts - {*map(find_host, endpoints_of(snapshot))}:
+        yield from ReportStep(f"the two nodes are no pair, because etcd has a member at {min(third)}")
+        return True
+    if is_written := (yield from _write(snapshot, PAIR_KEY, True)):
+        yield from ReportStep("the two nodes are a pair, which relies on fence devices: docs/howto/two-machines.md")
+    return is_written
+
+
+def _change_voters(change: Callable[[Snapshot], dict[str, str]]) -> RequestGenerator[None]:
+    def attempt() -> RequestGenerator[bool]:
+        if not (snapshot := (yield from _read_shape())):
+            return False
+        return not etcd_urls_of(snapshot) or (yield from _write(snapshot, ETCD_KEY, change(snapshot)))
+
+    if not (yield from poll(attempt, CHANGE_TIMEOUT_S)):
+        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+
+
+def _read_shape() -> RequestGenerator[Snapshot | None]:
+    answer = yield from CallStore(Read(SHAPE_KEYS))
+    return leave_out_invalid(answer) if isinstance(answer, Snapshot) else None
+
+
+def _write(seen: Snapshot, key: str, value: JSON) -> RequestGenerator[bool]:
+    """Write one document, if the shape is still as it was seen. Returns whether the store has confirmed that."""
+    write = Transact({it: seen[it].revision for it in SHAPE_KEYS}, {key: value})
+    return isinstance((yield from CallStore(write)), Committed)

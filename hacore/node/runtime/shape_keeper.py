@@ -1,0 +1,105 @@
+"""Keeps a machine's hacore.toml and its units in line with the cluster's shape: see :mod:`hacore.core.documents.shape`.
+
+The file has a copy of the endpoints and of ``pair``, because a machine needs both before it reaches the store. An old
+copy can delay a failover, but permits no takeover: only the documents do that.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import re
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from hacore.core.documents.schema import PAIR_KEY, PEERS
+from hacore.core.documents.shape import endpoints_of
+from hacore.core.errors import HacoreError
+from hacore.core.membership.shape_changes import settle_pair
+from hacore.core.membership.unit_control import control_unit
+from hacore.core.protocol.requests import Snapshot
+from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
+from hacore.linux.tasks import BackgroundTask
+from hacore.node.config.directory import read_documents
+from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config, parse_config
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.member_host import load_backend, run_steps
+from hacore.node.stores.etcd_connection import EtcdEndpoint
+
+TAKEOVER_UNIT = "hacore-takeover"
+RETRY_INTERVAL_S = 5.0
+PAIR_LINE = re.compile(r"^[ \t]*pair\s*=.*\n?", re.MULTILINE)
+ENDPOINTS_LINES = re.compile(r"""^[ \t]*endpoints\s*=\s*\[(?:"[^"]*"|'[^']*'|[^]"'])*].*""", re.MULTILINE)
+
+
+class ShapeKeeper:
+    """Calls :func:`follow_shape` in the background after each change. ``warn`` gets each new problem."""
+
+    def __init__(self, directory: Path, warn: Callable[[str], None]) -> None:
+        self._directory, self._warn, self._last_problem = directory, warn, ""
+        self._wanted = self._followed = (list[str](), False)
+        self._task = BackgroundTask(self._follow, "shape")
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Process all documents. Does not wait."""
+        self._wanted = endpoints_of(snapshot), bool(snapshot[PAIR_KEY].value)
+        if self._wanted != self._followed:
+            self._task.start_if_due(RETRY_INTERVAL_S)
+
+    def _follow(self) -> None:
+        endpoints, is_pair = wanted = self._wanted
+        try:
+            follow_shape(self._directory, endpoints, is_pair=is_pair)
+            self._followed = wanted
+        except (HacoreError, OSError, ValueError) as problem:
+            if str(problem) != self._last_problem:
+                self._last_problem = str(problem)
+                self._warn(f"{CONFIG_NAME} lacks the last change of the cluster's machines: {problem}")
+
+
+def settle_shape(directory: Path, report: Callable[[str], object]) -> None:
+    """Begin or end the pair, and update this machine at once, as the last step of a command that changes the shape."""
+    run_steps(directory, settle_pair(load_backend(directory).endpoints), report)
+    snapshot = read_documents(directory, PEERS)
+    follow_shape(directory, endpoints_of(snapshot), is_pair=bool(snapshot[PAIR_KEY].value))
+
+
+def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) -> None:
+    """Write both into hacore.toml, and run the takeover daemon if this machine is a node of a pair.
+
+    Does nothing without endpoints, as on an etcd that hacore has not set up. Raises HacoreError and OSError.
+    """
+    if not endpoints:
+        return
+    with os.fdopen(open_lock_file(directory / f"{CONFIG_NAME}.lock")) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # a command and the CRM may follow the same change
+        config = load_config(directory)
+        is_pair = is_pair and bool(config.node)
+        if not isinstance(config.store, EtcdBackend):
+            return
+        if ({*config.store.endpoints}, config.is_pair) == ({*endpoints}, is_pair):
+            return
+        # The unit comes first, because the file's content shows whether this was done.
+        if is_pair and not config.is_pair:
+            run_steps(directory, control_unit("enable", TAKEOVER_UNIT))
+        elif config.is_pair and not is_pair:
+            run_steps(directory, control_unit("disable", TAKEOVER_UNIT, "--now"))
+        _rewrite_config(directory / CONFIG_NAME, endpoints, is_pair=is_pair)
+        if is_pair:
+            run_steps(directory, control_unit("start", TAKEOVER_UNIT, "--no-block"))
+
+
+def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) -> None:
+    """Replace both settings, and keep the rest of the file. Raises ConfigError and OSError."""
+    own_first = sorted(endpoints, key=lambda url: not EtcdEndpoint(url).is_local)
+    lines = f"endpoints = {json.dumps(own_first)}   # hacore keeps this up to date"
+    if is_pair:
+        lines += "\npair = true   # and this, too"
+    text, count = ENDPOINTS_LINES.subn(lambda _: lines, PAIR_LINE.sub("", path.read_text()))
+    if count != 1:
+        raise ConfigError(f"{path} has no single line that begins with `endpoints = [`; write it that way")
+    parse_config(text, path)
+    old = path.stat()
+    replace_file(path, text.encode(), old.st_mode & 0o777, (old.st_uid, old.st_gid))
+    sync_directory(path.parent)

@@ -1,0 +1,202 @@
+"""Types docs/howto/change-shape.md, and the advice for each dead end. The cases share clusters, which are dear."""
+
+import re
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
+from tests.support.needs import needs
+from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, NAMES, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.pairs import GUIDE, PEERS, Site
+
+pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
+
+SHAPES = HOWTO / "change-shape.md"
+INSTALL = read_steps(PAGE)[0][1][0]
+LOST_MAJORITY = HOWTO / "lost-majority.md"
+THREE = ["alpha", "beta", "gamma"]
+FILL_ETCD = """
+cd /etc/hacore
+export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 ETCDCTL_USER=root:$(cat authority/root-password)
+export ETCDCTL_CACERT=ca.pem ETCDCTL_CERT=client.pem ETCDCTL_KEY=client.key
+while head -c 700000 /dev/urandom | base64 | etcdctl put /other; do sleep 0.5; done
+"""
+
+
+def repeat(command: str) -> str:
+    """Return a script that repeats a command until it succeeds, as its refusal advises."""
+    return f"for attempt in $(seq 30); do {command} && break; sleep 2; test $attempt != 30; done"
+
+
+def wait_for_shape(cluster: DeployedCluster, nodes: list[str], voters: list[str], *, is_pair: bool) -> None:
+    """Wait until each of the nodes has followed by itself."""
+    assert cluster.list_voters(nodes[0]) == sorted(voters)
+
+    def has_followed(name: str) -> bool:
+        config = cluster.run_ok(name, "cat /etc/hacore/hacore.toml")
+        numbers = {int(number) for number in re.findall(r"\.(\d+):2379", config)}
+        unit = cluster.run(name, "systemctl show hacore-takeover --property ActiveState,UnitFileState,StatusText")
+        words = ("=active", "=enabled", "the store works") if is_pair else ("=inactive", "=disabled")
+        return numbers == {NAMES.index(it) + 1 for it in voters} and all(word in unit.stdout for word in words)
+
+    cluster.wait_for("the new shape", lambda: all(map(has_followed, nodes)))
+
+
+def test_pair_grows_and_shrinks(tmp_path: Path, package: Path) -> None:
+    with ExitStack() as cleanup:
+        site = Site(DeployedCluster(tmp_path, cleanup, package, 13, len(PEERS)))
+        cluster = site.cluster
+        cleanup.enter_context(serve_bmcs(*site.switches.values()))
+        cleanup.callback(lambda: print(cluster.describe()))
+        for title, (block,) in read_steps(GUIDE):
+            cluster.run_section(title, [point_guide_to_bmcs(block, cluster.net.outside, site.switches.values())])
+        site.add_services()
+        cluster.add_empty_machine("gamma")
+        cluster.run_ok("gamma", read_steps(GUIDE)[0][1][0])
+        for check in (add_a_witness, make_it_a_node, return_to_a_pair, replace_a_machine_of_the_pair):
+            check(site)
+            assert not (cluster.shared / "twice").exists()
+            assert site.list_starts("alpha") == ["alpha"]
+            print(f"{check.__name__} has passed")
+
+
+def add_a_witness(site: Site) -> None:
+    """The witness gets no vote while a machine has not withdrawn from the pair."""
+    cluster, (join,) = site.cluster, read_blocks(SHAPES, "Add a witness, on gamma only")
+    cluster.run_ok("beta", "systemctl kill --signal STOP hacore-takeover")
+    assert "beta may still take the store over" in cluster.run("gamma", join).stderr
+    assert cluster.list_voters("alpha") == ["alpha", "beta"]
+    cluster.run_ok("beta", "systemctl kill --signal CONT hacore-takeover")
+    cluster.run_ok("gamma", join)
+    wait_for_shape(cluster, [*PEERS], THREE, is_pair=False)
+
+
+def make_it_a_node(site: Site) -> None:
+    site.cluster.run_section(*read_steps(SHAPES)[1])
+    wait_for_shape(site.cluster, THREE, THREE, is_pair=False)
+
+
+def return_to_a_pair(site: Site) -> None:
+    *preparation, removal = read_blocks(SHAPES, "Remove the third machine")[0].splitlines()
+    site.cluster.run_annotated("\n".join(preparation))
+    assert "are a pair" in site.cluster.run_ok("alpha", repeat(removal.partition("#")[0]))
+    wait_for_shape(site.cluster, [*PEERS], [*PEERS], is_pair=True)
+    assert site.list_starts("beta") == ["beta"]
+
+
+def replace_a_machine_of_the_pair(site: Site) -> None:
+    """The new pair takes over. Then the new node joins first, and the dead one is removed afterwards."""
+    cluster = site.cluster
+    site.power_off("beta")
+    cluster.wait_for("the failover", lambda: site.list_starts("beta")[-1] == "alpha")
+    cluster.run_ok("gamma", "hacore join root@alpha --replace --yes")
+    cluster.run_ok("alpha", repeat("hacore member remove beta"))
+    wait_for_shape(cluster, ["alpha", "gamma"], ["alpha", "gamma"], is_pair=True)
+    assert "gamma has no fence device" in cluster.run("alpha", "hacore status").stdout
+
+    # While gamma is away, the old machine finds a lone voter, but must not become the third one.
+    cluster.take_down("gamma", "systemctl poweroff")
+    cluster.run_ok("alpha", "hacore recover --yes")
+    cluster.net.heal()
+    cluster.machines["beta"].boot("basic.target")
+    site.wait_for_message("beta", "was removed from the cluster")
+    assert cluster.list_voters("alpha") == ["alpha"]
+
+
+def test_three_nodes_have_no_dead_end(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.settle()
+    for check in (fill_etcd, join_before_the_removal, change_one_address):
+        check(cluster)
+        cluster.settle()
+        assert len(cluster.find_web_service()) == 1
+        print(f"{check.__name__} has passed")
+
+
+def fill_etcd(cluster: DeployedCluster) -> None:
+    web = cluster.find_web_service()
+    cluster.run_ok("alpha", "echo ETCD_QUOTA_BACKEND_BYTES=16777216 >> /etc/default/etcd; systemctl restart etcd")
+    cluster.run_ok("alpha", FILL_ETCD)
+    status = cluster.wait_for("the alarm", lambda: re.search(r"etcd is full.*`(.*)`", cluster.describe()))
+    assert "accepts writes" in cluster.run_ok("beta", status[1])
+    cluster.settle()
+    assert cluster.find_web_service() == web
+
+
+def join_before_the_removal(cluster: DeployedCluster) -> None:
+    cluster.machines["gamma"].power_off()
+    cluster.add_empty_machine("delta")
+    cluster.run_ok("delta", INSTALL)
+    cluster.wait_for("the loss", lambda: not re.search("gamma +online", cluster.run("alpha", "hacore status").stdout))
+    cluster.run_ok("delta", "hacore join root@alpha")
+    cluster.run_ok("alpha", repeat("hacore member remove gamma"))
+    nodes = ["alpha", "beta", "delta"]
+    wait_for_shape(cluster, nodes, nodes, is_pair=False)
+
+
+def change_address(cluster: DeployedCluster, name: str, old: int, new: int) -> None:
+    cluster.run_ok(name, f"ip addr del 10.0.0.{old}/24 dev eth0; ip addr add 10.0.0.{new}/24 dev eth0")
+
+
+def change_one_address(cluster: DeployedCluster) -> None:
+    cluster.run_ok("alpha", "hacore node-maintenance enable delta --wait 120")
+    change_address(cluster, "delta", 4, 14)
+    cluster.run_ok("delta", read_blocks(SHAPES, "New addresses")[0])
+    cluster.run_ok("alpha", "hacore node-maintenance disable delta")
+    cluster.run_ok("alpha", repeat("grep 10.0.0.14:2379 /etc/hacore/hacore.toml"))
+    assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
+
+
+def test_disasters_have_no_dead_end(cluster: DeployedCluster) -> None:
+    cluster.run_section(*read_steps(PAGE)[0])
+    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    cluster.run_section(*next(step for step in read_steps(PAGE) if "A service" in step[0]))
+    for check in (continue_on_the_newest_survivor, change_all_addresses, restore_on_one_machine):
+        check(cluster)
+        cluster.wait_for("the service", lambda: [*cluster.find_web_service()] == ["beta"])
+        print(f"{check.__name__} has passed")
+
+
+def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
+    """Two of four members survive. The node has missed a change, and its hacore.toml lacks the second witness."""
+    cluster.add_empty_machine("delta")
+    cluster.run_ok("beta", "cp /etc/hacore/hacore.toml /root")
+    cluster.run_ok("delta", f"{INSTALL}\nhacore join root@alpha --witness")
+    cluster.run_ok("beta", "systemctl stop etcd")
+    cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest"))
+    cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2"))  # etcd may drop the last write
+    for name in ("alpha", "gamma"):
+        cluster.machines[name].power_off()
+    cluster.run_ok("beta", "cp /root/hacore.toml /etc/hacore; sleep 3; systemctl start --no-block etcd")
+    refusal = cluster.run("beta", "hacore recover --yes").stderr
+    assert "delta has the newest data" in refusal
+    shut_down, recover, join = re.findall("`(.*?)`", refusal)
+    cluster.take_down("beta", shut_down)
+    cluster.run_ok("delta", f"{recover} --yes")
+    cluster.machines["beta"].boot("basic.target")
+    cluster.run_ok("beta", f"{join} --yes")
+    assert "newest" in cluster.run_ok("beta", "hacore config")
+
+
+def change_all_addresses(cluster: DeployedCluster) -> None:
+    cluster.run_ok("delta", "systemctl stop etcd")
+    change_address(cluster, "beta", 2, 11)
+    change_address(cluster, "delta", 4, 2)
+    assert "hacore recover" in cluster.run_ok("beta", "hacore status || true")
+    assert "hacore recover --address" in cluster.run("beta", "hacore recover --yes").stderr
+    cluster.run_ok("beta", read_blocks(LOST_MAJORITY, "All machines have new addresses")[0])
+    assert "beta, delta" in cluster.run_ok("delta", "hacore join root@10.0.0.11 --replace --yes")
+
+
+def restore_on_one_machine(cluster: DeployedCluster) -> None:
+    """The service belongs to a node that does not return."""
+    cluster.run_ok("beta", "hacore backup /srv/shared/backup")
+    cluster.run_ok("beta", read_blocks(HOWTO / "backup.md", "An old machine")[0])
+    cluster.machines["delta"].power_off()
+    assert not cluster.find_web_service()
+    restore = "hacore restore /srv/shared/backup --node beta=10.0.0.11 --yes"
+    assert "hacore fencing confirm" in cluster.run_ok("beta", restore)
+    (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
+    cluster.run_ok("beta", commands.replace("gamma", "alpha"))
+    cluster.run_ok("beta", "hacore member remove gamma; hacore member remove delta")
+    assert cluster.run_ok("beta", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1
