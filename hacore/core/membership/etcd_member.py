@@ -261,6 +261,17 @@ def discard_failing_member(endpoints: Sequence[str], address: str) -> RequestGen
         yield from ReportStep(f"the data of the old etcd member is now in {aside}")
 
 
+def drop_outdated_member() -> RequestGenerator[None]:
+    """Give up a member that is marked as outdated, on a machine that rejoins without a vote."""
+    if not (yield from HasPath(OUTDATED_FILE)):
+        return
+    yield from control_unit("disable", "etcd")
+    if (yield from HasPath(DATA_DIRECTORY)):
+        aside = yield from put_data_aside()
+        yield from ReportStep(f"the data of the old etcd member is now in {aside}")
+    yield from _clear_outdated_mark()  # last, because the mark keeps the old member from starting
+
+
 def _is_working(address: str) -> RequestGenerator[bool]:
     """Whether this machine's etcd member confirms calls, or runs as the learner of an interrupted join."""
     own = find_member((yield from AskMembers(address)), address)

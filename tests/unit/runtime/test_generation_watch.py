@@ -1,14 +1,14 @@
 """How a recovery chooses a generation, and which machines are then told about it."""
 
-from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
-from hacore.core.membership.etcd_member import GENERATION_FILE
-from hacore.core.membership.machine_requests import ReadFile, Systemctl, WriteFile
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, GENERATION_FILE, OUTDATED_FILE, drop_outdated_member
+from hacore.core.membership.generations import explain_refusal
+from hacore.core.membership.machine_requests import HasPath, ReadFile, RemovePath, RenamePath, Systemctl, WriteFile
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.requests import JSON, Document, RequestGenerator, Snapshot
 from hacore.linux.peer_socket import PeerKeys
@@ -59,26 +59,52 @@ def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
     assert list_lost_machines(make_snapshot(restored)) == [PeerDirectory(old.keys, ONLY_B)]
 
 
-def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    files, events = {GENERATION_FILE: "5"}, list[str]()
+class FilesAndUnits:
+    """Answers the steps' requests for files, and records their calls of systemctl, which may ask for a reset."""
 
-    def run_steps(_: Path, steps: RequestGenerator[object]) -> object:
+    def __init__(self, files: dict[str, str]) -> None:
+        self.files, self.events = files, list[str]()
+
+    def run(self, steps: RequestGenerator[object]) -> object:
         answer = None
         while True:
             try:
-                request, answer = steps.send(answer), None
+                answer = self._answer(steps.send(answer))
             except StopIteration as end:
                 return end.value
-            match request:
-                case ReadFile(path):
-                    answer = files[path]
-                case WriteFile(path, text):
-                    files[path] = text
-                case Systemctl(words):
-                    events.append(words[0])
 
-    monkeypatch.setattr(generation_watch, "run_steps", run_steps)  # the real one would reset this computer
+    def _answer(self, request: object) -> object:
+        match request:
+            case ReadFile(path):
+                return self.files.get(path, "")
+            case HasPath(path):
+                return path in self.files
+            case WriteFile(path, text):
+                self.files[path] = text
+            case RemovePath(path):
+                self.files.pop(path, None)
+            case RenamePath(path, new_path):
+                self.files[new_path] = self.files.pop(path)
+            case Systemctl(words):
+                self.events.append(words[0])
+        return True
+
+
+def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = FilesAndUnits({GENERATION_FILE: "5"})
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
     watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
     for number in (4, 5, 6, 6):
-        watch.receive_notice(number, lambda: events.append("answer"))
-    assert (files, events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
+        watch.receive_notice(number, lambda: machine.events.append("answer"))
+    assert (machine.files, machine.events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
+
+
+def test_outdated_machine_may_serve_after_a_join_without_a_vote() -> None:
+    machine, store = FilesAndUnits({DATA_DIRECTORY: "old", GENERATION_FILE: "5"}), make_snapshot(RECOVERED)
+    machine.run(drop_outdated_member())
+    assert (DATA_DIRECTORY in machine.files, machine.events) == (True, [])
+    machine.files[OUTDATED_FILE] = ""
+    assert machine.run(explain_refusal(store, needs_note=True))
+    machine.run(drop_outdated_member())
+    assert not machine.run(explain_refusal(store, needs_note=True))
+    assert (machine.files[f"{DATA_DIRECTORY}.old1"], machine.events) == ("old", ["disable", "stop"])

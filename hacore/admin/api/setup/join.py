@@ -38,6 +38,7 @@ from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, S
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
+    drop_outdated_member,
     find_host,
     find_member,
     has_etcd_data,
@@ -115,6 +116,9 @@ def join_cluster(
         install_archive(directory, invitation.archive, with_etcd=True)
         with lock_member():
             run_steps(directory, join_member(endpoints, invitation.name, address, replaces=replaces), report)
+    elif replaces:
+        with lock_member():
+            run_steps(directory, drop_outdated_member(), report)
     return finish_patiently(lambda: _finish(directory, invitation.name, is_witness, report))
 
 
